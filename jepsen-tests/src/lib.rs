@@ -14,6 +14,7 @@ pub mod plan;
 #[cfg(feature = "power")]
 pub mod power;
 pub mod report;
+mod rot;
 pub mod runner;
 pub mod simulation;
 pub mod switch;

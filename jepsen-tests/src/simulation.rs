@@ -17,7 +17,7 @@ use crate::history::History;
 use crate::plan::{FaultKind, Plan};
 use crate::runner::{self, Conclusion, Coverage, Run, RunOptions};
 use crate::workload::{Recorder, Workload, quota};
-use crate::{operator, switch};
+use crate::{operator, rot, switch};
 
 /// Duration of the faults of one seed, in virtual time.
 pub const FAULTS_TIME: Duration = Duration::from_secs(21);
@@ -90,7 +90,11 @@ impl Simulation {
 
     fn draw_from(&self, random: &mut SeededRandom) -> (u64, Plan) {
         if self.workload.is_some_and(Workload::has_own_machines) {
-            let nodes = if self.has_two_clusters() { 2 * switch::SITE_NODES } else { operator::MACHINES };
+            let nodes = match self.workload {
+                Some(Workload::Switch) => 2 * switch::SITE_NODES,
+                Some(Workload::Rot) => rot::NODES.len() as u64,
+                _ => operator::MACHINES,
+            };
             // The faults depend on the operator's progress, so they have no plan.
             return (nodes, Plan { steps: Vec::new(), duration: Duration::ZERO });
         }
@@ -170,6 +174,9 @@ impl Simulation {
             }
             if self.workload == Some(Workload::Operator) {
                 return operator::run(&world, self.seed, self.lease_reads, random, recording);
+            }
+            if self.workload == Some(Workload::Rot) {
+                return rot::run(&world, self.seed, self.lease_reads, random, recording);
             }
             let new_disk = if has_journal(self.seed) { SimDisk::with_journal } else { SimDisk::new };
             let cluster = SimCluster::start_on(&world, nodes, self.node_options(), new_disk);

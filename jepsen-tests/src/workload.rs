@@ -89,11 +89,13 @@ pub enum Workload {
     Increment,
     /// Sends bursts of new keys through all nodes against quotas, which must hold. Only a simulation has the quotas.
     Quota,
+    /// Lets bits rot in the files of all members, between crashes and partitions. Only a simulation does that.
+    Rot,
 }
 
 impl Workload {
     /// All workloads, with their names.
-    pub const ALL: [(Self, &'static str); 23] = [
+    pub const ALL: [(Self, &'static str); 24] = [
         (Self::Register, "register"),
         (Self::Large, "large"),
         (Self::Recreate, "recreate"),
@@ -117,6 +119,7 @@ impl Workload {
         (Self::Clone, "clone"),
         (Self::Increment, "increment"),
         (Self::Quota, "quota"),
+        (Self::Rot, "rot"),
     ];
 
     /// Returns whether the workload has checkers of its own, so that most of its operations are not in the
@@ -133,7 +136,7 @@ impl Workload {
     /// Returns whether the workload brings its own simulated machines and faults, instead of following a plan.
     #[doc(hidden)]
     pub fn has_own_machines(self) -> bool {
-        matches!(self, Self::Switch | Self::Operator)
+        matches!(self, Self::Switch | Self::Operator | Self::Rot)
     }
 
     /// Returns whether the workload cannot run against real nodes.
@@ -267,6 +270,7 @@ impl Worker {
             Workload::Clone => clone::run(self).await,
             Workload::Increment => increment::run(self).await,
             Workload::Quota => quota::run(self).await,
+            Workload::Rot => self.recorder.contradiction("only simulated disks rot".to_owned()),
             Workload::Operator => self.recorder.contradiction("only a simulation has an operator".to_owned()),
         }
     }
