@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::command::Reply;
 use crate::consensus::clock::IDLE_TICK_INTERVAL;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::machine::StateMachine;
 use crate::requests::proposals::Proposals;
+use crate::requests::sessions::capacity;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::levels::{LARGE_LEVEL, LONG_STEPS_LEVEL};
 use crate::state::session::lifetime;
@@ -49,7 +49,7 @@ fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
     // This keeps the clock running, which takes a longer pause for a suspended machine.
     let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
     let sessions = host.sessions();
-    let has_short_sessions = lifetime::shortened(sessions.sessions, host.machine.sessions_max()).is_some();
+    let has_short_sessions = lifetime::shortened(sessions.sessions, capacity(host)).is_some();
     if has_short_sessions || is_history_crowded(lifecycle) {
         return true;
     }

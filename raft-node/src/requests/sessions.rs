@@ -24,7 +24,7 @@ use crate::state::client_command::ClientCommand;
 use crate::state::session::{SessionUse, lifetime};
 
 /// Returns the number of sessions at which the table is full, by the machine's limit or this node's memory.
-fn capacity(host: &AnyHost) -> usize {
+pub(crate) fn capacity(host: &AnyHost) -> usize {
     host.machine.sessions_max().min(host.sessions().sessions + host.room_for_sessions())
 }
 
