@@ -85,10 +85,21 @@ fn a_crash_while_reopening_loses_nothing_either() {
     }
 }
 
-/// A save reads the old rows that a snapshot still needs. If one is damaged, it fails, and the node goes on
-/// if the save was made for a backup.
+/// The node goes on if the save was made for a backup.
 #[test]
 fn a_save_that_failed_leaves_the_sessions_to_the_next_one() {
+    let disk = TestDisk::default();
+    let host = open_lazy(disk.handle(), usize::MAX).unwrap();
+    host.apply_all([open_session(1, 7), write(2, 1, 1, "put a 10 1")]).unwrap();
+    disk.content().fails_next_write = true;
+    assert_eq!(host.save().unwrap_err().kind(), io::ErrorKind::StorageFull);
+    host.save().unwrap();
+    assert_eq!(open(disk.handle()).unwrap().sight(), host.sight());
+}
+
+/// A save reads the old rows that a snapshot still needs.
+#[test]
+fn a_save_that_replaces_a_damaged_row_ends_the_snapshot_that_needs_it() {
     let disk = TestDisk::default();
     let host = open_lazy(disk.handle(), usize::MAX).unwrap();
     host.apply_all([open_session(1, 7), write(2, 1, 1, "put a 10 1")]).unwrap();
@@ -96,9 +107,9 @@ fn a_save_that_failed_leaves_the_sessions_to_the_next_one() {
     host.apply_all([write(3, 1, 2, "put a 10 2")]).unwrap();
     let (key, item) = (Bytes::from_static(b"\0a"), Bytes::from_static(b"damaged"));
     assert!(disk.content().trees.get_mut("sm.0").unwrap().insert(key, item).is_some());
-    assert_eq!(host.save().unwrap_err().kind(), io::ErrorKind::InvalidData);
-    drop(cut);
     host.save().unwrap();
+    assert!(host.core.cuts.lock().unwrap().open.is_empty());
+    drop(cut);
     assert_eq!(open(disk.handle()).unwrap().sight(), host.sight());
 }
 

@@ -20,6 +20,7 @@ pub(super) struct Content {
     pub(super) files: BTreeMap<String, Vec<u8>>,
     /// Number of the next reads of an item that get no file descriptor.
     pub(super) reads_without_descriptor: u32,
+    pub(super) fails_next_write: bool,
     /// Trees whose values may stay where they were written.
     pub(super) kept_trees: BTreeSet<String>,
     /// Free space in bytes, if it is limited.
@@ -143,6 +144,9 @@ impl Content {
 
 impl Store for TestDisk {
     fn write(&self, changes: &[(&str, StoreChange<'_>)]) -> io::Result<()> {
+        if std::mem::take(&mut self.content().fails_next_write) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         let copy = Bytes::copy_from_slice;
         let row = |change: &StoreChange<'_>| match *change {
             StoreChange::Insert(key, value) => {
