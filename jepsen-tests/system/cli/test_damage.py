@@ -91,6 +91,16 @@ def test_the_scrubber_repairs_what_no_client_reads(rig: Rig, is_saved: bool) -> 
     rig.run(rig.kv_server, "inspect", cluster.data(2), says="verified")
 
 
+def test_the_scrubber_renews_a_damaged_database(rig: Rig) -> None:
+    cluster = fill(Cluster(rig, 1, options={"scrub-interval": "1s"}).up(), 300)
+    checkpoint(cluster)
+    with (cluster.data(1) / "sled/db").open("r+b") as file:
+        file.write(MANY_BITS * 10)
+    cluster.processes[1].wait_for_output("the database in sled/")
+    cluster.kill()
+    cluster.up().kv("get", "key2", says=value(2, 300))
+
+
 def test_a_single_node_corrects_one_bit(rig: Rig) -> None:
     cluster = fill(Cluster(rig, 1).up(), 300)
     checkpoint(cluster)

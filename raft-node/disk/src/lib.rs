@@ -205,8 +205,8 @@ pub trait Store: Send + Sync + 'static {
 pub struct ScrubbedFile {
     /// Descriptions of the damaged parts that were written again.
     pub rewritten: Vec<String>,
-    /// Changes that are not saved yet are damaged in the file. [`Store::save_removals`] saves them from memory.
-    pub needs_save: bool,
+    /// Descriptions of the damaged parts that [`Store::save_removals`] writes again, from memory.
+    pub awaiting_save: Vec<&'static str>,
 }
 
 /// Space in the files in which a store keeps values. Recent changes may not be counted yet.

@@ -1,6 +1,7 @@
 //! Conformance test that both adapters share, and failures that only the real one must withstand.
 
 mod crashes;
+mod sled_damage;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -235,7 +236,7 @@ fn a_database_that_sled_cannot_read_is_reported_as_damaged() {
     let disk = real::open(folder.path()).unwrap();
     disk.store.insert("rows", b"key", b"value").unwrap();
     drop(disk);
-    fs::write(folder.path().join("sled/snap.00000000FFFFFFFF"), [0xa5; 100]).unwrap();
+    fs::write(folder.path().join("sled/conf"), [0xa5; 100]).unwrap();
     assert!(matches!(real::open(folder.path()), Err(OpenError::Damaged { .. })));
 }
 

@@ -117,10 +117,10 @@ async fn scrub_files(lifecycle: &Lifecycle) -> io::Result<()> {
         for part in file.rewritten {
             lifecycle.host.damage().note_repair(&part, "memory");
         }
-        if file.needs_save {
+        for part in file.awaiting_save {
             // Values may stay in the damaged file. The rest of the pass then finds them.
             defragment::save_removals(lifecycle).await?;
-            lifecycle.host.damage().note_repair("the newest file of the journal", "memory");
+            lifecycle.host.damage().note_repair(part, "memory");
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use rpc_core::runtime::BoxFuture;
 
 use super::super::{Disk, Files, Space};
 use super::database::engine::Engine;
-use super::database::renewal;
+use super::database::sled_files;
 use super::journal::{journal_files, mark};
 use super::new_folder;
 use super::opening::new_size;
@@ -104,7 +104,7 @@ impl Original {
         if let Some(lock) = &self.lock
             && lock.has_failed_sync()?
         {
-            renewal::reread(&folder.join("sled/db"))?;
+            sled_files::reread(&folder.join("sled/db"))?;
         }
         for name in ["sled", "sled/blobs"] {
             create_private_folder(&scratch.join(name))?;

@@ -5,11 +5,12 @@ pub(super) mod engine;
 pub(super) mod reclaiming;
 pub(super) mod renewal;
 pub(super) mod sled_db;
+pub(super) mod sled_files;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -50,6 +51,8 @@ pub(super) struct Database {
     pub(super) value_space: Mutex<ValueSpace>,
     /// Size of all rows in bytes at the last save, or [`UNKNOWN`] until they have been counted.
     rows_size: AtomicU64,
+    /// The next save begins with a renewal.
+    is_damaged: AtomicBool,
 }
 
 impl Database {
@@ -64,6 +67,7 @@ impl Database {
             plans: Mutex::default(),
             value_space: Mutex::default(),
             rows_size: UNKNOWN.into(),
+            is_damaged: false.into(),
         };
         // This comes before any new file, which could get the number of a missing one.
         let (_, format) = database.saved()?;
@@ -103,6 +107,28 @@ impl Database {
         if packed.get(tree).is_none_or(|known| known.format < packing.format) {
             packed.insert(tree.to_owned(), packing);
         }
+    }
+
+    /// Checks a part of the files, and returns whether the next save must repair it.
+    pub(super) fn scrub(&self, part: u32) -> io::Result<bool> {
+        let db = self.engine.db();
+        if part >= db.part_count()? || db.is_intact(part)? {
+            return Ok(false);
+        }
+        renewal::check_space(&self.engine)?;
+        self.is_damaged.store(true, Ordering::Relaxed);
+        Ok(true)
+    }
+
+    /// Writes all rows to new files, if the scrubber has found the old ones damaged.
+    pub(super) fn renew_if_damaged(&self) -> io::Result<()> {
+        if self.is_damaged.swap(false, Ordering::Relaxed) {
+            renewal::renew_open(&self.engine)?;
+            // Both have handles of the old database.
+            locked(&self.tables).clear();
+            *locked(&self.plans) = Plans::default();
+        }
+        Ok(())
     }
 
     /// Saves all of `memory`, which ends with group `number`, and makes it durable. Returns the format of the

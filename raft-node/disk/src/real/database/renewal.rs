@@ -1,17 +1,19 @@
-//! Renewal of a database whose last sync failed: its contents are written to new files.
+//! Renewal of a database whose files are damaged, or whose last sync failed: its contents are written to new files.
 //!
-//! The kernel may return blocks of the old file that would be lost in a power failure (see [`crate::real::system::lock`]).
+//! After a failed sync, the kernel may return blocks of the old file that would be lost in a power failure (see [`crate::real::system::lock`]).
 //! Therefore the kernel is made to read the file from the disk again. The result is the state after a power
 //! failure, and the journal has all later changes. Not every file system drops its cache on request, so the
 //! old file is not used any further.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::Path;
 
-use rustix::fs::{Advice, CWD, RenameFlags, fadvise, renameat_with};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::engine::Engine;
+use super::sled_db::SledDb;
+use super::sled_files::reread;
 use crate::real::system::ballast;
 use crate::real::system::error::OpenError;
 use crate::real::system::folder::{space, sync_new};
@@ -40,11 +42,44 @@ pub(crate) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenErro
     tracing::warn!(folder = %folder.display(), "the last sync of the database failed: it is written again");
     reread(&old.join("db")).map_err(failed)?;
     copy(&Engine::open(&old, lock.clone())?, &Engine::open(&new, lock.clone())?).map_err(failed)?;
-    let exchanged = sync_new(&[&new.join("db"), &new.join("conf"), &new])
-        .and_then(|()| Ok(renameat_with(CWD, &old, CWD, &new, RenameFlags::EXCHANGE)?))
-        .and_then(|()| sync_new(&[folder]))
-        .and_then(|()| fs::remove_dir_all(&new));
-    exchanged.and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+    exchange(folder).and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+}
+
+/// Renews a database that is in use. No save may be running. Readers can keep their handles of the old one, which has the
+/// same rows until the next save.
+///
+/// # Errors
+/// `InvalidData` if a damaged page is needed, and is not in sled's cache.
+pub(super) fn renew_open(engine: &Engine) -> io::Result<()> {
+    let old = engine.db();
+    let Some((folder, lock)) = old.folder() else { return Ok(()) };
+    copy(engine, &Engine::open(&folder.join(FOLDER), lock.clone()).map_err(io::Error::other)?)?;
+    exchange(folder)?;
+    // sled remembers its path, so the copy is opened again under the final name.
+    engine.replace(SledDb::open(&folder.join("sled"), lock.clone()).map_err(io::Error::other)?);
+    Ok(())
+}
+
+/// Checks that [`renew_open`] would leave the reserve of the disk alone.
+pub(super) fn check_space(engine: &Engine) -> io::Result<()> {
+    let Some(found) = engine.db().folder().map(|(folder, _)| space(folder)).transpose()? else {
+        return Ok(());
+    };
+    let needed = engine.file_size()? + found.reserve();
+    if found.free < needed {
+        let reason = format!("sled/ is damaged, and writing it again needs {needed} free bytes");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, reason));
+    }
+    Ok(())
+}
+
+/// Puts the new database in the place of the old one, in one step.
+fn exchange(folder: &Path) -> io::Result<()> {
+    let new = folder.join(FOLDER);
+    sync_new(&[&new.join("db"), &new.join("conf"), &new])?;
+    renameat_with(CWD, folder.join("sled"), CWD, &new, RenameFlags::EXCHANGE)?;
+    sync_new(&[folder])?;
+    fs::remove_dir_all(&new)
 }
 
 /// Checks that there is space for a copy of `needed` bytes, and gives up the ballast if that helps. Without the
@@ -79,23 +114,15 @@ fn copy(old: &Engine, new: &Engine) -> io::Result<()> {
     new.sync()
 }
 
-/// Makes the kernel drop its cache of a file.
-pub(crate) fn reread(path: &Path) -> io::Result<()> {
-    let file = File::open(path)?;
-    // Only blocks that have been written can be dropped.
-    file.sync_all()?;
-    Ok(fadvise(&file, 0, None, Advice::DontNeed)?)
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::iter;
     use std::ops::Range;
     use std::sync::Arc;
 
     use futures_util::FutureExt;
 
-    use super::super::sled_db::SledDb;
     use super::*;
     use crate::Store;
     use crate::real::open_with;

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Bound;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use rustix::fs::{Advice, fadvise};
 use sled::IVec;
 
+use super::sled_files;
 use crate::real::rows::limits::SEGMENT_SIZE;
 use crate::real::system::error::OpenError;
 use crate::real::system::folder::{create_private_folder, space};
@@ -35,7 +37,10 @@ pub(crate) struct SledDb {
     /// Descriptor of the database file for `fdatasync`, which applies to the file, whichever descriptor it
     /// was written through.
     pub(crate) file: File,
-    blobs: PathBuf,
+    /// sled's own folder.
+    path: PathBuf,
+    /// Opening found the page table damaged. The scrubber reports that.
+    was_damaged: bool,
     blobs_report: Once,
     /// Lock of the folder. It also records a failed sync.
     lock: Lock,
@@ -53,11 +58,13 @@ impl SledDb {
             // durable, and erases the segments that they replace.
             File::open(&path).and_then(|file| sync_at_start(&file, &lock)).map_err(failed)?;
         }
-        let db = open_sled(sled).map_err(failed)?;
+        let opened = open_sled(sled);
+        let was_damaged = opened.is_err() && remove_damaged_page_tables(sled).map_err(failed)?;
+        let db = if was_damaged { open_sled(sled) } else { opened }.map_err(failed)?;
         let file = File::open(&path).map_err(failed)?;
         // Covers what sled wrote before its descriptor was synchronous.
         catching(|| db.flush()).and_then(|_| sync_at_start(&file, &lock)).map_err(failed)?;
-        Ok(Self { db, file, blobs: sled.join("blobs"), blobs_report: Once::new(), lock })
+        Ok(Self { db, file, path: sled.to_owned(), was_damaged, blobs_report: Once::new(), lock })
     }
 
     /// Syncs the database file. If that fails, records it for the next process. The descriptor is as old as
@@ -69,11 +76,12 @@ impl SledDb {
     /// Safeguard for rule 3: should sled create a blob in spite of all limits, it is synced before the data
     /// that refers to it.
     fn sync_blobs(&self) -> io::Result<()> {
-        let mut blobs = fs::read_dir(&self.blobs)?.peekable();
+        let path = self.path.join("blobs");
+        let mut blobs = fs::read_dir(&path)?.peekable();
         if blobs.peek().is_none() {
             return Ok(());
         }
-        let folder = self.blobs.display();
+        let folder = path.display();
         self.blobs_report.call_once(|| tracing::error!(%folder, "nodes of the tree outgrew their segment"));
         for blob in blobs {
             match File::open(blob?.path()) {
@@ -82,7 +90,7 @@ impl SledDb {
                 file => file?.sync_all()?,
             }
         }
-        File::open(&self.blobs)?.sync_all()
+        File::open(&path)?.sync_all()
     }
 }
 
@@ -105,12 +113,25 @@ impl Db for SledDb {
     }
 
     fn is_deleted(&self) -> bool {
-        matches!(self.blobs.with_file_name("db").try_exists(), Ok(false))
+        matches!(self.path.join("db").try_exists(), Ok(false))
     }
 
-    fn drop_cache(&self) {
-        // It is only a hint.
-        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+    fn part_count(&self) -> io::Result<u32> {
+        Ok(self.file_size()?.div_ceil(SEGMENT_SIZE as u64).max(1) as u32)
+    }
+
+    /// Each segment is a part, and the first one includes the other files.
+    fn is_intact(&self, part: u32) -> io::Result<bool> {
+        if part == 0 && (self.was_damaged || !sled_files::are_small_files_intact(&self.path)?) {
+            return Ok(false);
+        }
+        let offset = u64::from(part) * SEGMENT_SIZE as u64;
+        fadvise(&self.file, offset, NonZeroU64::new(SEGMENT_SIZE as u64), Advice::DontNeed)?;
+        Ok(catching(|| Ok(sled_files::is_segment_intact(&self.db, &self.file, offset))).unwrap_or(false))
+    }
+
+    fn folder(&self) -> Option<(&Path, &Lock)> {
+        Some((self.path.parent()?, &self.lock))
     }
 
     fn record_failure(&self) {
@@ -218,6 +239,16 @@ fn clean(sled: &Path) -> io::Result<u64> {
         }
     }
     Ok(size)
+}
+
+/// Returns whether there were any.
+fn remove_damaged_page_tables(sled: &Path) -> io::Result<bool> {
+    let damaged = sled_files::damaged_page_tables(sled)?;
+    for path in &damaged {
+        tracing::warn!(file = %path.display(), "a damaged file is made again: check this node's disk");
+        fs::remove_file(path)?;
+    }
+    Ok(!damaged.is_empty())
 }
 
 /// Checks that there is space for the snapshot that sled writes on opening. On a full disk, it would leave

@@ -9,21 +9,24 @@ use crate::{ScrubbedFile, damaged, locked};
 impl JournaledStore {
     pub(super) fn check_names(&self) -> io::Result<()> {
         let database = &self.layers.database;
-        if database.engine.db.is_deleted() {
+        if database.engine.db().is_deleted() {
             return Err(damaged("the file sled/db was deleted"));
         }
         database.journal.check_names(mark::FILE)
     }
 
-    /// Scrubs the journal file with this number. The other files count as a part of the first one.
+    /// Scrubs the journal file with this number, and the same part of the database. `SYNCED` goes with the first one.
     pub(super) fn scrub(&self, number: u32) -> io::Result<Option<ScrubbedFile>> {
-        let files = &self.layers.database.journal;
-        if number >= files.numbers_end() {
+        let database = &self.layers.database;
+        let files = &database.journal;
+        if number >= files.numbers_end().max(database.engine.db().part_count()?) {
             return Ok(None);
         }
         let mut scrubbed = ScrubbedFile::default();
+        if database.scrub(number)? {
+            scrubbed.awaiting_save.push("the database in sled/");
+        }
         if number == 0 {
-            self.layers.database.engine.db.drop_cache();
             self.with_syncer(|syncer| {
                 if !syncer.mark.is_intact() {
                     syncer.mark.reset(syncer.journal.number)?;
@@ -41,7 +44,9 @@ impl JournaledStore {
         if end.file == number {
             // Syncs go on meanwhile. Once they have left the file, it may be reused or removed.
             let is_intact = journal::is_intact(files, end);
-            scrubbed.needs_save = written_end().file == number && !is_intact?;
+            if written_end().file == number && !is_intact? {
+                scrubbed.awaiting_save.push("the newest file of the journal");
+            }
         }
         Ok(Some(scrubbed))
     }

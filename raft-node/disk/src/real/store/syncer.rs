@@ -262,6 +262,7 @@ impl Drop for Syncer {
 /// Saves frozen changes, which end with group `number`. Their memory is freed here, not on a thread that
 /// waits for a sync.
 fn save(layers: &Layers, memory: Arc<Memory>, number: u64, purpose: Purpose) -> io::Result<()> {
+    layers.database.renew_if_damaged()?;
     // A reader from before the changes were frozen may be asking the database for one of their keys.
     layers.readers.wait_for_earlier();
     let format = layers.database.save(&memory, number)?;

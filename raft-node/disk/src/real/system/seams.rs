@@ -6,11 +6,13 @@
 
 use std::io;
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use sled::IVec;
 
+use super::lock::Lock;
 use crate::Space;
 
 /// Folder with the files of the journal. New, renamed and removed names are durable after [`Folder::sync`].
@@ -101,8 +103,20 @@ pub(crate) trait Db: Send + Sync {
         false
     }
 
-    /// Makes the next reads of its file reach the disk.
-    fn drop_cache(&self) {}
+    /// Returns the number of parts in which its files are checked.
+    fn part_count(&self) -> io::Result<u32> {
+        Ok(0)
+    }
+
+    /// Reads a part of its files from the disk, and returns whether it is intact.
+    fn is_intact(&self, _part: u32) -> io::Result<bool> {
+        Ok(true)
+    }
+
+    /// Returns the data folder that has its files, and the lock of that folder.
+    fn folder(&self) -> Option<(&Path, &Lock)> {
+        None
+    }
 
     /// Records what the next process must know, after the first error of the store.
     fn record_failure(&self) {}
