@@ -88,7 +88,15 @@ impl Mark {
 
     /// Syncs the file if it has a new record, unless that was done within the last [`SYNC_PAUSE`].
     pub(crate) fn sync(&mut self) -> io::Result<()> {
-        if self.is_behind && self.synced_at.is_none_or(|at| self.clock.now() >= at + SYNC_PAUSE) {
+        if self.synced_at.is_none_or(|at| self.clock.now() >= at + SYNC_PAUSE) {
+            self.sync_now()?;
+        }
+        Ok(())
+    }
+
+    /// Syncs the file if it has a new record.
+    pub(crate) fn sync_now(&mut self) -> io::Result<()> {
+        if self.is_behind {
             self.file.sync_data()?;
             self.is_behind = false;
             self.synced_at = Some(self.clock.now());

@@ -151,10 +151,12 @@ impl Syncer {
 
     /// Begins the save of the frozen changes, if there are any.
     fn save_frozen(&mut self, purpose: Purpose) -> io::Result<()> {
-        match self.frozen.take() {
-            Some(frozen) => self.save(frozen, purpose),
-            None => Ok(()),
+        let Some(frozen) = self.frozen.take() else { return Ok(()) };
+        if frozen.memory.are_removals_carried {
+            // After this save, only the active file has them. If damage there counted as a torn end, their items would be back.
+            self.mark.sync_now()?;
         }
+        self.save(frozen, purpose)
     }
 
     /// Writes the group to the active file. Removals that were carried over are durable then, so frozen
