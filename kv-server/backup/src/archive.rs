@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rpc_core::runtime::Runtime;
 
 use crate::error::Error;
@@ -13,6 +14,7 @@ use crate::format::name::Series;
 use crate::format::origin::Content;
 use crate::format::seal::{Keys, SALT_SIZE};
 use crate::target::{Listing, OBJECT_SIZE_MAX, Target};
+use crate::writer::PART_SIZE_FULL;
 
 /// Encrypted objects in a target. Cheap to clone. It is displayed as its target.
 #[derive(Clone)]
@@ -21,11 +23,24 @@ pub struct Archive {
     target: Arc<dyn Target>,
     keys: Arc<Keys>,
     uploaded_size: Arc<AtomicU64>,
-    charge: Arc<dyn Fn(u64) -> Option<MemoryCharge> + Send + Sync>,
+    charge: Arc<dyn Fn(u64) -> MemoryCharge + Send + Sync>,
+    pub(crate) downloads_max: usize,
 }
 
-/// Memory of a listing, which is given back when this is dropped.
+/// Memory of a listing or a buffer, which is given back when this is dropped.
 pub type MemoryCharge = Arc<dyn fmt::Debug + Send + Sync>;
+
+/// Content of an object, which is charged as long as any record shares it.
+struct Charged {
+    content: Bytes,
+    _memory: MemoryCharge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.content
+    }
+}
 
 impl Archive {
     /// Creates the archive. It does not contact the target yet.
@@ -35,20 +50,24 @@ impl Archive {
             target,
             keys: Arc::new(keys),
             uploaded_size: Arc::default(),
-            charge: Arc::new(|_| Some(Arc::new(()))),
+            charge: Arc::new(|_| Arc::new(())),
+            downloads_max: DOWNLOADS_MAX,
         }
     }
 
-    /// Lets `charge` account for the bytes of memory that catalogues take. It returns `None` to refuse them.
-    pub fn charging(self, charge: impl Fn(u64) -> Option<MemoryCharge> + Send + Sync + 'static) -> Self {
+    /// Lets `charge` account for the bytes of memory that catalogues and parts take. It cannot refuse them.
+    pub fn charging(self, charge: impl Fn(u64) -> MemoryCharge + Send + Sync + 'static) -> Self {
         Self { charge: Arc::new(charge), ..self }
     }
 
-    pub(crate) fn charge(&self, size: usize) -> io::Result<MemoryCharge> {
-        let refusal = || {
-            io::Error::new(io::ErrorKind::OutOfMemory, "this node has too little memory to list the backups")
-        };
-        (self.charge)(size as u64).ok_or_else(refusal)
+    /// Limits the parts that a reader downloads at once to about `size` bytes.
+    pub fn reading_ahead(self, size: usize) -> Self {
+        Self { downloads_max: (size / PART_SIZE_FULL).clamp(1, DOWNLOADS_MAX), ..self }
+    }
+
+    /// Charges `size` bytes of memory.
+    pub fn charge(&self, size: usize) -> MemoryCharge {
+        (self.charge)(size as u64)
     }
 
     /// Returns the keys.
@@ -84,6 +103,8 @@ impl Archive {
 
     /// Encrypts and uploads an object, then reads it back and compares it.
     pub(crate) async fn put(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        // The object exists twice while it is sealed, and again when it is read back. LZ4 asks for a tenth more.
+        let _memory = self.charge(2 * content.len() + content.len() / 8);
         let mut salt = [0; SALT_SIZE];
         self.runtime.fill_random(&mut salt);
         let object = &self.keys.seal(name, &salt, content);
@@ -107,9 +128,15 @@ impl Archive {
         if !(1..=OBJECT_SIZE_MAX as u64).contains(&size) {
             return Err(Error::damaged(name, "is damaged"));
         }
+        // The object is decrypted in a copy.
+        let _memory = self.charge(2 * size as usize);
         match self.attempt(time_limit(size), || self.target.get(name, 0..size)).await {
-            Ok(object) => Content::decode(self.keys.open(name, key_id, &object)?)
-                .ok_or_else(|| Error::damaged(name, "needs a newer version")),
+            Ok(object) => {
+                let content = self.keys.open(name, key_id, &object)?;
+                let charged = Charged { _memory: self.charge(content.len()), content };
+                Content::decode(Bytes::from_owner(charged))
+                    .ok_or_else(|| Error::damaged(name, "needs a newer version"))
+            }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::damaged(name, "is missing")),
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::NotConnected) => {
                 Err(Error::Target(error))
@@ -160,6 +187,8 @@ fn time_limit(size: u64) -> Duration {
     Duration::from_secs(15 + size / BYTES_PER_SECOND_MIN)
 }
 
+/// Number of parts that a reader downloads at once. Most segments are small, so the round trips dominate.
+const DOWNLOADS_MAX: usize = 8;
 /// Speed below which a target counts as dead.
 const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 const LIST_TIME_MAX: Duration = Duration::from_secs(30);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
-use crate::archive::Archive;
+use crate::archive::{Archive, MemoryCharge};
 use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::{Chain, Until};
 use crate::chains::clock;
@@ -31,6 +31,9 @@ pub struct Reached {
 
 /// Reader of a chain.
 pub struct Reader {
+    archive: Archive,
+    /// List of the last batch, which the caller holds until it asks for the next one.
+    batch_memory: MemoryCharge,
     parts: BoxStream<'static, Result<Downloaded, Error>>,
     until: Until,
     /// End of the last piece that was read whole. A segment may repeat changes up to it.
@@ -71,9 +74,9 @@ impl Reader {
         for artifact in [&chain.full].into_iter().chain(&chain.segments) {
             wanted.extend(parts_of(artifact)?);
         }
-        let archive = archive.clone();
+        let source = archive.clone();
         let download = move |part: Wanted| {
-            let archive = archive.clone();
+            let archive = source.clone();
             async move {
                 let content = archive.get(&part.name, part.size, &part.key_id).await?.records;
                 Ok(Downloaded { part, content })
@@ -81,7 +84,9 @@ impl Reader {
         };
         let snapshot = Reached { revision: chain.full.end.revision, time_ms: chain.full.time_ms };
         Ok(Self {
-            parts: stream::iter(wanted).map(download).buffered(DOWNLOADS_MAX).boxed(),
+            archive: archive.clone(),
+            batch_memory: archive.charge(0),
+            parts: stream::iter(wanted).map(download).buffered(archive.downloads_max).boxed(),
             until,
             known: chain.full.end,
             reached: snapshot,
@@ -127,6 +132,7 @@ impl Reader {
             assert!(self.known <= end, "a chain goes back from {:?} to {end:?}", self.known);
             self.known = end;
         }
+        self.batch_memory = self.archive.charge(records.capacity() * size_of::<Record>());
         Ok(Some(Batch { is_full: part.is_full, records }))
     }
 
@@ -185,6 +191,3 @@ fn parts_of(artifact: &Artifact) -> Result<Vec<Wanted>, Error> {
     parts.last_mut().expect("a piece has a last part").end = Some(artifact.end);
     Ok(parts)
 }
-
-/// Number of parts that are downloaded at once. Most segments are small, so the round trips dominate.
-const DOWNLOADS_MAX: usize = 8;

@@ -7,6 +7,7 @@ use rpc_core::security::{KeySet, SharedKey};
 use rpc_core::sim::World;
 
 mod accidents;
+mod charges;
 
 use super::*;
 use crate::writer::PART_SIZE_FULL;
@@ -541,27 +542,5 @@ fn a_clock_that_goes_back_right_after_a_full_snapshot_makes_the_time_ambiguous()
 
         let refusal = site.prove(Until::TimeMs(now_ms + 500)).await.map(drop).unwrap_err();
         assert!(refusal.contains("The candidates are 1 to 2"), "{refusal}");
-    });
-}
-
-#[test]
-fn a_catalogue_is_charged_its_memory() {
-    on_site(async |site| {
-        for revision in 1..70 {
-            site.segment(revision, revision + 1).await;
-        }
-        let charged = Arc::new(Mutex::new(0));
-        let sum = Arc::clone(&charged);
-        let archive = site.archive.clone().charging(move |size| {
-            *sum.lock().unwrap() += size;
-            Some(Arc::new(()))
-        });
-        let catalogue = Catalogue::load(&archive, SERIES).await.unwrap();
-        let counted = allocation_counter::measure(|| drop(catalogue)).bytes_current.unsigned_abs();
-        let charged = *charged.lock().unwrap();
-        assert!((counted..2 * counted).contains(&charged), "{charged} bytes charged, {counted} counted");
-
-        let refused = Catalogue::load(&archive.charging(|_| None), SERIES).await.unwrap_err();
-        assert_eq!(refused.kind(), std::io::ErrorKind::OutOfMemory);
     });
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::archive::Archive;
+use crate::archive::{Archive, MemoryCharge};
 use crate::format::name::{Kind, Label, Part, Position, Series};
 use crate::format::origin::Origin;
 use crate::format::record::Record;
@@ -13,6 +13,7 @@ pub struct ArtifactWriter<'a> {
     path: String,
     /// Origin and records of the next part.
     content: Vec<u8>,
+    memory: MemoryCharge,
     origin_size: usize,
     uploaded_count: u32,
 }
@@ -53,7 +54,8 @@ impl<'a> ArtifactWriter<'a> {
         let label = Label { kind, end, time_ms: archive.runtime.wall_ms(), key_id, tip };
         let path = label.path(series, archive.runtime.random_u64() as u32, hour_min);
         let content = origin.as_ref().map(Origin::encode).unwrap_or_default();
-        Self { archive, path, origin_size: content.len(), content, uploaded_count: 0 }
+        let memory = archive.charge(content.capacity());
+        Self { archive, path, origin_size: content.len(), content, memory, uploaded_count: 0 }
     }
 
     /// Adds a record. Uploads a part first if one is full.
@@ -64,7 +66,12 @@ impl<'a> ArtifactWriter<'a> {
         if self.content.len() >= PART_SIZE_FULL {
             self.upload(false).await?;
         }
+
+        let capacity = self.content.capacity();
         record.encode(&mut self.content);
+        if self.content.capacity() != capacity {
+            self.memory = self.archive.charge(self.content.capacity());
+        }
         Ok(())
     }
 

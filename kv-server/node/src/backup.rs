@@ -17,7 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_backup::{Archive, Keep};
+use kv_backup::{Archive, Keep, MemoryCharge};
 use kv_client::api::BackupStatus;
 use raft_node::Node;
 use raft_node::status::Role;
@@ -32,6 +32,7 @@ use self::progress::Progress;
 use self::uploader::Uploader;
 use self::verifier::Verifier;
 use crate::machine::KvMachine;
+use crate::memory::BackupLimits;
 
 pub(crate) mod changes;
 mod earlier;
@@ -56,6 +57,7 @@ pub struct Backups {
     peer: Peer,
     hurry: Notify,
     pub(crate) lookups: Lookups,
+    _notes_memory: MemoryCharge,
 }
 
 impl Backups {
@@ -66,12 +68,16 @@ impl Backups {
         archive: Archive,
         schedule: Schedule,
         keep: Keep,
+        limits: BackupLimits,
     ) -> Self {
         // Followers too, so that the next leader continues without a gap.
-        node.keep_notes(NOTES_SIZE_MAX);
+        node.keep_notes(limits.notes);
+        // Notes stay after their upload, so they reach the limit. Their queue takes that much, and their contents as much again.
+        let notes_memory = archive.charge(2 * limits.notes);
+
         let progress = Progress::new(runtime.clone());
         let inspector = Inspector { runtime: runtime.clone(), node: node.clone(), archive: archive.clone() };
-        let lookups = Lookups::new(inspector.clone());
+        let lookups = Lookups::new(inspector.clone(), limits.window);
         Self {
             runtime,
             node,
@@ -83,6 +89,7 @@ impl Backups {
             peer,
             hurry: Notify::new(),
             lookups,
+            _notes_memory: notes_memory,
         }
     }
 
@@ -155,8 +162,6 @@ impl Backups {
     }
 }
 
-/// Memory in bytes for the changes of leases and users that are not uploaded yet: those of about 100,000 leases.
-const NOTES_SIZE_MAX: usize = 16 << 20;
 /// Time between two looks at the node's role.
 const ROLE_CHECK: Duration = Duration::from_millis(250);
 /// Time between two looks at the uploads of a node that stops.

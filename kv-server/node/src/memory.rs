@@ -58,7 +58,7 @@ pub(crate) struct Shares {
     /// Earlier versions and deleted keys. They may also take what the keys leave.
     pub(crate) history: u64,
     pub(crate) sessions: u64,
-    /// The HTTP port, connections and watches of the native protocol, and listings of backups.
+    /// The HTTP port, connections and watches of the native protocol, and backups.
     pub(crate) clients: u64,
 }
 
@@ -77,6 +77,25 @@ pub(crate) struct Buffers {
     pub(crate) cache: u64,
     /// Changes of two journal files, which take about twice their size.
     memtables: u64,
+}
+
+/// Limits of the backups, in bytes. They are charged to the share of the clients, and never refused.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BackupLimits {
+    /// Newest changes of leases and users. The maximum holds those of about 100,000 leases.
+    pub(crate) notes: usize,
+    /// Keys that `revert` has read from a backup.
+    pub(crate) window: usize,
+    /// Parts that are downloaded for it at once.
+    pub(crate) read_ahead: usize,
+}
+
+impl BackupLimits {
+    pub(crate) fn of(memory: u64) -> Self {
+        let window = to_usize(memory.min(2 * MEMORY_FULL) / 64);
+        // The queue of the notes doubles, so only a power of two bounds its slots.
+        Self { notes: 1 << (window / 2).ilog2(), window, read_ahead: window }
+    }
 }
 
 impl Buffers {

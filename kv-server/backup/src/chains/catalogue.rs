@@ -147,7 +147,7 @@ impl Catalogue {
     async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
         let listing = archive.list(folder).await?;
         let names_size: usize = listing.objects.iter().map(|object| folder.len() + object.name.len()).sum();
-        self.memory.push(archive.charge(names_size + listing.objects.len() * OBJECT_MEMORY)?);
+        self.memory.push(archive.charge(names_size + listing.objects.len() * OBJECT_MEMORY));
 
         let mut artifacts: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
         for object in &listing.objects {

@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_backup::{Archive, Error, Reader, Record, Until, holding, prove};
+use kv_backup::{Archive, Error, MemoryCharge, Reader, Record, Until, holding, prove};
 use kv_client::api::{PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
@@ -29,6 +29,7 @@ pub(crate) struct Lookups {
     runtime: Runtime,
     archive: Archive,
     inspector: Inspector,
+    window_size_max: usize,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -40,18 +41,26 @@ enum State {
 }
 
 /// All keys with the prefix from the first one that was asked for, and before `end`.
-#[derive(Default)]
 struct Window {
     revision: u64,
     keys: BTreeMap<Bytes, (Bytes, u64)>,
     size: usize,
+    size_max: usize,
     end: Option<Bytes>,
+    _memory: MemoryCharge,
 }
 
 impl Lookups {
-    pub(super) fn new(inspector: Inspector) -> Self {
+    pub(super) fn new(inspector: Inspector, window_size_max: usize) -> Self {
         let Inspector { runtime, archive, .. } = inspector.clone();
-        Self { runtime, archive, inspector, state: Mutex::new(State::Idle), changed: Notify::new() }
+        Self {
+            runtime,
+            archive,
+            inspector,
+            window_size_max,
+            state: Mutex::new(State::Idle),
+            changed: Notify::new(),
+        }
     }
 
     /// Returns the page if it is ready by `deadline`.
@@ -143,7 +152,8 @@ impl Lookups {
                 "the backups end at revision {revision}, before that time"
             )));
         }
-        let mut window = Window { revision, ..Window::default() };
+        let mut window =
+            Window::new(revision, self.window_size_max, self.archive.charge(self.window_size_max));
         let mut reader = Reader::new(&self.archive, &proof.chain, until)?;
         let is_wanted = |key: &Bytes| key.starts_with(&request.prefix) && *key >= request.from;
         while let Some(batch) = reader.next().await? {
@@ -164,6 +174,10 @@ impl Lookups {
 }
 
 impl Window {
+    fn new(revision: u64, size_max: usize, memory: MemoryCharge) -> Self {
+        Self { revision, keys: BTreeMap::new(), size: 0, size_max, end: None, _memory: memory }
+    }
+
     /// Returns whether the window, which was read for `asked`, has the page of `request`.
     fn has(&self, asked: &PastRequest, request: &PastRequest) -> bool {
         asked.prefix == request.prefix
@@ -180,7 +194,9 @@ impl Window {
         self.size += size_of_key(key, value);
         // The record shares the memory of its whole part.
         self.keys.insert(Bytes::copy_from_slice(key), (Bytes::copy_from_slice(value), lease));
-        while self.size > WINDOW_SIZE_MAX
+        // One key stays whatever its size, so that each window makes progress.
+        while self.size > self.size_max
+            && self.keys.len() > 1
             && let Some((last, (value, _))) = self.keys.pop_last()
         {
             self.size -= size_of_key(&last, &value);
@@ -216,10 +232,37 @@ impl Window {
 
 /// Returns the approximate memory in bytes that a key takes in a window.
 fn size_of_key(key: &[u8], value: &[u8]) -> usize {
-    key.len() + value.len() + 128
+    key.len() + value.len() + 192
 }
 
-/// Maximum memory of a window in bytes. It is far above the largest key, so each window makes progress.
-const WINDOW_SIZE_MAX: usize = 32 << 20;
 /// Time after which a window that nobody reads is freed.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_window_stays_within_its_charge() {
+        let mut window = Window::new(1, 100_000, Arc::new(()));
+        let counted = allocation_counter::measure(|| {
+            for number in 0..2_000 {
+                window.set(&format!("{number:09}").into(), &"value".into(), 0);
+            }
+            window.page(&Bytes::new());
+        });
+        assert!((50_000..=100_000).contains(&counted.bytes_current), "{counted:?}");
+    }
+
+    #[test]
+    fn a_window_takes_one_key_that_exceeds_it() {
+        let mut window = Window::new(1, 1, Arc::new(()));
+        for key in ["b", "a"] {
+            window.set(&key.into(), &"value".into(), 0);
+        }
+        let page = window.page(&Bytes::new());
+        assert_eq!((page.keys.len(), page.next), (1, Some("b".into())));
+    }
+}

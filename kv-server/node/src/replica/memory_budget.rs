@@ -12,7 +12,7 @@ use raft_node::host::{MemoryUse, index_size_of};
 
 use super::in_flight::{InFlight, Usage};
 use crate::machine::KvMachine;
-use crate::memory::Shares;
+use crate::memory::{BackupLimits, Shares};
 
 mod backstop;
 pub(crate) mod keeper;
@@ -27,9 +27,10 @@ pub(crate) struct MemoryBudget {
     keys_share: OnceLock<u64>,
     /// New keys that the state may not show yet.
     pub(crate) in_flight: Arc<InFlight>,
-    /// Charges of the HTTP port, and of the other clients.
+    /// Charges of the HTTP port, of the other clients, and of the backups.
     port_size: AtomicU64,
-    others_size: AtomicU64,
+    others_size: Arc<AtomicU64>,
+    backups_size: Arc<AtomicU64>,
 
     // The keeper sets the rest.
     lease_count: AtomicU64,
@@ -48,7 +49,8 @@ impl Default for MemoryBudget {
             keys_share: OnceLock::new(),
             in_flight: Arc::default(),
             port_size: AtomicU64::new(0),
-            others_size: AtomicU64::new(0),
+            others_size: Arc::default(),
+            backups_size: Arc::default(),
             lease_count: AtomicU64::new(0),
             refuses_leases: AtomicBool::new(false),
             keys_ceiling: AtomicU64::new(u64::MAX),
@@ -115,24 +117,32 @@ impl MemoryBudget {
     /// Notes the charges of the HTTP port, and returns the memory that it may use.
     pub(crate) fn settle_with_port(&self, size: u64) -> u64 {
         self.port_size.store(size, Relaxed);
-        self.clients_max.load(Relaxed).saturating_sub(self.others_size.load(Relaxed)).max(self.clients_min())
+        self.left_by_backups().saturating_sub(self.others_size.load(Relaxed)).max(self.clients_min())
     }
 
     /// Returns whether the clients outside of the HTTP port may hold `more` bytes than they do.
     pub(crate) fn has_room(&self, more: u64) -> bool {
         let port_size = self.port_size.load(Relaxed).max(self.clients_min());
-        let max = self.clients_max.load(Relaxed).saturating_sub(port_size).max(self.clients_min());
+        let max = self.left_by_backups().saturating_sub(port_size).max(self.clients_min());
         self.others_size.load(Relaxed) + more <= max
     }
 
     /// Charges memory to those clients, whether it fits or not.
-    pub(crate) fn charge(self: &Arc<Self>, size: u64) -> ClientCharge {
-        self.others_size.fetch_add(size, Relaxed);
-        ClientCharge { budget: Arc::clone(self), size }
+    pub(crate) fn charge(&self, size: u64) -> ClientCharge {
+        ClientCharge::new(&self.others_size, size)
+    }
+
+    /// Charges memory to the backups. A full node must keep backing up, so it is the clients that give way.
+    pub(crate) fn charge_backups(&self, size: u64) -> ClientCharge {
+        ClientCharge::new(&self.backups_size, size)
+    }
+
+    pub(crate) fn backup_limits(&self) -> BackupLimits {
+        BackupLimits::of(self.shares.get().map_or(u64::MAX, |shares| shares.whole))
     }
 
     /// Returns whether the real use of the process is close to the whole.
-    pub(crate) fn is_process_full(&self) -> bool {
+    fn is_process_full(&self) -> bool {
         self.is_process_full.load(Relaxed)
     }
 
@@ -151,10 +161,14 @@ impl MemoryBudget {
     }
 
     fn clients_size(&self) -> u64 {
-        self.port_size.load(Relaxed) + self.others_size.load(Relaxed)
+        self.port_size.load(Relaxed) + self.others_size.load(Relaxed) + self.backups_size.load(Relaxed)
     }
 
-    /// Returns the memory that the HTTP port and the other clients cannot take from each other.
+    fn left_by_backups(&self) -> u64 {
+        self.clients_max.load(Relaxed).saturating_sub(self.backups_size.load(Relaxed))
+    }
+
+    /// Returns the memory that the HTTP port and the other clients keep, whatever the rest takes.
     fn clients_min(&self) -> u64 {
         self.shares.get().map_or(0, |shares| shares.clients / 4)
     }
@@ -174,12 +188,19 @@ impl MemoryBudget {
 /// Memory that a client holds until this is dropped.
 #[derive(Debug)]
 pub(crate) struct ClientCharge {
-    budget: Arc<MemoryBudget>,
+    total: Arc<AtomicU64>,
     size: u64,
+}
+
+impl ClientCharge {
+    fn new(total: &Arc<AtomicU64>, size: u64) -> Self {
+        total.fetch_add(size, Relaxed);
+        Self { total: Arc::clone(total), size }
+    }
 }
 
 impl Drop for ClientCharge {
     fn drop(&mut self) {
-        self.budget.others_size.fetch_sub(self.size, Relaxed);
+        self.total.fetch_sub(self.size, Relaxed);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kv_backup::{Archive, Keep, Keys, MemoryCharge, Target};
+use kv_backup::{Archive, Keep, Keys, Target};
 
 use super::Server;
 use crate::backup::{Backups, Schedule};
@@ -18,11 +18,11 @@ impl Server {
         schedule: Schedule,
         keep: Keep,
     ) -> Arc<Backups> {
-        // Backups matter more than clients, so a listing is refused only if it would end the process.
         let budget = Arc::clone(&self.service.memory);
-        let charge =
-            move |size| (!budget.is_process_full()).then(|| Arc::new(budget.charge(size)) as MemoryCharge);
-        let archive = Archive::new(self.runtime.clone(), target, keys).charging(charge);
+        let limits = budget.backup_limits();
+        let archive = Archive::new(self.runtime.clone(), target, keys)
+            .reading_ahead(limits.read_ahead)
+            .charging(move |size| Arc::new(budget.charge_backups(size)));
         let new = || {
             Arc::new(Backups::new(
                 self.runtime.clone(),
@@ -31,6 +31,7 @@ impl Server {
                 archive,
                 schedule,
                 keep,
+                limits,
             ))
         };
         Arc::clone(self.service.backups.get_or_init(new))

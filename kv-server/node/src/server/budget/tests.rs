@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kv_backup::{Keep, Keys, Memory};
 use kv_client::api::{
     At, Awaited, ChangesRequest, KeyRange, KvClient, KvExtensionsClient, KvStoreClient, OpenRequest,
     Operation, Transaction, WaitRequest,
@@ -14,10 +15,11 @@ use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;
 use rpc_core::peer::Peer;
-use rpc_core::security::Security;
+use rpc_core::security::{KeySet, Security, SharedKey};
 use rpc_core::sim::{OBSERVER, World};
 
 use super::*;
+use crate::backup::Schedule;
 use crate::memory::MEMORY_MIN;
 use crate::server::{Options, ServerConfig};
 
@@ -163,6 +165,28 @@ fn the_real_use_stops_growth_that_the_charges_would_allow() {
         assert!(site.write(6).await.unwrap_err().contains("of memory"));
         site.delete("0/").await;
         site.write(6).await.unwrap();
+    });
+}
+
+#[test]
+fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
+    on_node(Shares { clients: 20 << 20, ..small() }, async |site| {
+        site.fill(0..).await;
+        RESIDENT.set(MEMORY_MIN);
+        site.pass(1).await;
+        let port_room = site.server.service.memory.settle_with_port(0);
+
+        let keys = Keys::new(&KeySet::one(SharedKey::new([1; 32])));
+        let backups =
+            site.server.back_up(Arc::new(Memory::default()), keys, Schedule::default(), Keep::default());
+        site.server.runtime.spawn("backups", Arc::clone(&backups).run());
+        site.pass(5).await;
+        site.write(0).await.unwrap();
+        site.pass(5).await;
+
+        assert_eq!(backups.status().revision, Some(site.present().revision));
+        assert_eq!(backups.failure_count(), 0);
+        assert!(site.server.service.memory.settle_with_port(0) <= port_room - (4 << 20));
     });
 }
 
