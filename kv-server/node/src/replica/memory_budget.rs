@@ -17,8 +17,8 @@ use crate::memory::{BackupLimits, Shares};
 mod backstop;
 pub(crate) mod keeper;
 
-/// Memory in bytes for the two rows of a lease in the page table and the cache of sled.
-const LEASE_MEMORY: u64 = 256;
+/// Memory in bytes for the two rows of a lease in the buffers and the cache of the store.
+const LEASE_MEMORY: u64 = 512;
 
 /// Budget of one node. All sizes are in bytes. Nothing is limited until it has shares, or a limit for the keys.
 #[derive(Debug)]
@@ -180,8 +180,12 @@ impl MemoryBudget {
         state.rows as u64 + self.lease_count.load(Relaxed) * LEASE_MEMORY + sessions
     }
 
+    /// Only the leader shortens the history. So unless a process is full, this follows the charges, which all members share.
     fn history_max(&self, shares: &Shares, state: MemoryUse) -> u64 {
-        shares.history + self.keys_max().unwrap_or(shares.keys).saturating_sub(self.keys_size(state))
+        if self.is_process_full() {
+            return shares.history;
+        }
+        shares.history + shares.keys.saturating_sub(self.keys_size(state))
     }
 }
 

@@ -25,17 +25,17 @@ impl Backstop {
         self.mark.saturating_sub(resident)
     }
 
-    /// Returns the charge that the keys may reach, given their present one.
-    pub(super) fn ceiling(&mut self, resident: u64, keys_size: u64) -> u64 {
+    /// Returns the charge that keys and history may reach, given their present one.
+    pub(super) fn ceiling(&mut self, resident: u64, index_size: u64) -> u64 {
         if resident < self.mark {
             self.stop = None;
-            return keys_size + self.room(resident);
+            return index_size + self.room(resident);
         }
 
         // Scattered deletes free no whole pages, so the process does not shrink. New keys may fill those gaps, as long as it does
         // not grow either.
         self.stop.take_if(|stop| resident > stop.resident + self.mark / 64);
-        let ceiling = keys_size.saturating_sub(1);
+        let ceiling = index_size.saturating_sub(1);
         self.stop.get_or_insert(Stop { resident, ceiling }).ceiling
     }
 }

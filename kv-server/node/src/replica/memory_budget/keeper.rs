@@ -103,7 +103,10 @@ impl Keeper {
         if let Some(Usage { memory: resident, .. }) = self.usage.and_then(|usage| usage()) {
             let room = backstop.room(resident);
             clients_max = (budget.clients_size() + room).clamp(shares.clients, clients_max);
-            budget.keys_ceiling.store(backstop.ceiling(resident, keys_size), Relaxed);
+            // Deleted keys become history, and their memory is free only once that is dropped.
+            let history = state.history as u64;
+            let ceiling = backstop.ceiling(resident, keys_size + history);
+            budget.keys_ceiling.store(ceiling.saturating_sub(history), Relaxed);
             budget.is_process_full.store(room == 0, Relaxed);
         }
         budget.clients_max.store(clients_max, Relaxed);

@@ -28,7 +28,7 @@ const SECOND: Duration = Duration::from_secs(1);
 thread_local! {
     /// Resident memory that the process reports.
     static RESIDENT: Cell<u64> = const { Cell::new(0) };
-    /// Charge of the clients at the end of a test.
+    /// Charge at the end of a test.
     static CHARGED: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -191,6 +191,29 @@ fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
 }
 
 #[test]
+fn writes_resume_after_a_delete_that_has_filled_the_process() {
+    on_node(small(), async |site| {
+        site.fill(0..).await;
+        site.delete("").await;
+        RESIDENT.set(MEMORY_MIN);
+        site.pass(12).await;
+        site.write(0).await.unwrap();
+        site.write(1).await.unwrap();
+    });
+}
+
+#[test]
+fn a_process_below_its_mark_has_room_for_the_same_history_as_the_other_members() {
+    on_node(small(), async |site| {
+        site.write(0).await.unwrap();
+        RESIDENT.set(MEMORY_MIN / 8 * 7 - 1);
+        site.pass(1).await;
+        site.fill(std::iter::repeat(0)).await;
+        assert!(site.charged("history") > 110_000);
+    });
+}
+
+#[test]
 fn sessions_live_shorter_and_are_then_refused() {
     on_node(small(), async |site| {
         let node = KvClient::new(site.peer.remote(address(1)));
@@ -280,5 +303,20 @@ fn connections_are_charged_their_memory() {
         }
         site.pass(1).await;
         CHARGED.set(site.charged("clients"));
+    });
+}
+
+#[test]
+fn leases_are_charged_their_memory() {
+    check_charge(1, async |site, count| {
+        // The simulated disk has the log in memory, so both runs write as many entries.
+        for number in 0..400 {
+            let grant =
+                Transaction { grant_ms: (number < count).then_some(3_600_000), ..Transaction::default() };
+            let delete = Operation::Delete { keys: KeyRange::of_key("missing") };
+            site.client.commit(grant.then(delete)).await.committed().unwrap();
+        }
+        site.pass(1).await;
+        CHARGED.set(site.charged("keys"));
     });
 }
