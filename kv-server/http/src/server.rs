@@ -43,7 +43,7 @@ use crate::conn::pace::Paced;
 use crate::etcd;
 use crate::memory::budget::{Budget, Charge, Full, Share};
 use crate::memory::limits::{
-    CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, Limits, MEMORY_MIN,
+    CONNECTION_COST, CONNECTION_REQUESTS_MAX, HANDSHAKE_COST, HEAD_SIZE_MAX, HTTP2_COST, Limits, MEMORY_MIN,
     MONITORING_CONNECTIONS_MAX, MONITORING_MEMORY, TLS_COST, UNSENT_SIZE_MAX, connection_window,
     stream_window,
 };
@@ -315,6 +315,8 @@ struct Connections {
 struct Admission {
     _slot: OwnedSemaphorePermit,
     charge: Option<Charge>,
+    /// Taken in advance, because a connection can no longer be refused when its protocol is known.
+    http2_charge: Option<Charge>,
 }
 
 impl Connections {
@@ -336,7 +338,11 @@ impl Connections {
                 }
             };
             let admission = connections.admit(accepted.client, accepted.access).or_else(|| {
-                Some(Admission { _slot: Arc::clone(&refused).try_acquire_owned().ok()?, charge: None })
+                Some(Admission {
+                    _slot: Arc::clone(&refused).try_acquire_owned().ok()?,
+                    charge: None,
+                    http2_charge: None,
+                })
             });
             if connections.is_crowded() {
                 connections.crowding.notify_waiters();
@@ -358,7 +364,8 @@ impl Connections {
         let slot = Arc::clone(&self.slots).try_acquire_owned().ok()?;
         let cost = CONNECTION_COST + if access.has_tls() { TLS_COST } else { 0 };
         let charge = self.budget.take(Share::Connections, address, cost).ok()?;
-        Some(Admission { _slot: slot, charge: Some(charge) })
+        let http2_charge = self.budget.take(Share::Connections, address, HTTP2_COST).ok()?;
+        Some(Admission { _slot: slot, charge: Some(charge), http2_charge: Some(http2_charge) })
     }
 
     fn is_crowded(&self) -> bool {
@@ -382,6 +389,7 @@ impl Connections {
         admission: Admission,
     ) {
         let link = Arc::new(Link::new(self.budget.clone(), address, access, admission.charge.is_some()));
+        link.set_http2_charge(admission.http2_charge);
         tokio::select! {
             biased;
             () = L::serve(&self, stream, &link) => {}

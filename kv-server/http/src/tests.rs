@@ -5,6 +5,7 @@
 mod adapter;
 mod addresses;
 mod budget;
+mod charges;
 mod clients;
 mod frames;
 mod grpc_client;

@@ -1,9 +1,9 @@
 //! State that a connection shares with its requests.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use kv_port::answers::Reader;
 
@@ -21,6 +21,8 @@ pub(crate) struct Link {
     pub(crate) access: Access,
     /// False if there are too many connections. Requests are refused then, except those for health.
     pub(crate) is_admitted: bool,
+    /// Memory for HTTP/2, unless the connection has turned out to have HTTP/1.
+    http2_charge: Mutex<Option<Charge>>,
     /// True once the connection has had a request that is not open to everyone.
     has_logged_in: AtomicBool,
     /// True if the buffer of HTTP/1 has grown for large headers. It does not shrink again.
@@ -49,6 +51,7 @@ impl Link {
             address,
             access,
             is_admitted,
+            http2_charge: Mutex::new(None),
             has_logged_in: AtomicBool::new(false),
             has_large_buffer: AtomicBool::new(false),
             head_size: AtomicUsize::new(0),
@@ -69,6 +72,10 @@ impl Link {
     /// Returns a charge of no bytes for the client.
     pub(crate) fn empty(&self, share: Share) -> Charge {
         self.budget.empty(share, self.address)
+    }
+
+    pub(crate) fn set_http2_charge(&self, charge: Option<Charge>) {
+        *self.http2_charge.lock().unwrap_or_else(PoisonError::into_inner) = charge;
     }
 
     pub(crate) fn has_logged_in(&self) -> bool {

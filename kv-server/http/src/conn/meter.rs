@@ -100,7 +100,12 @@ impl<T: AsyncRead + Unpin> AsyncRead for Metered<T> {
         ready!(Pin::new(&mut (&mut this.inner).take(READ_SIZE_MAX)).poll_read(cx, buffer))?;
         let bytes = &buffer.filled()[start..];
         this.turn_size = turn_size + bytes.len();
+
+        let was_http1 = this.frames.position == Position::Http1;
         this.link.unread_frames.fetch_add(this.frames.follow(bytes), Relaxed);
+        if !was_http1 && this.frames.position == Position::Http1 {
+            this.link.set_http2_charge(None);
+        }
         if this.link.uploads.is_zero() {
             this.link.head_size.fetch_add(bytes.len(), Relaxed);
         }

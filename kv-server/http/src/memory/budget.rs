@@ -15,6 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use kv_port::answers::{AnswerMemory, Reader};
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
@@ -113,6 +114,9 @@ impl Budget {
 
         self.0.answers.set_room(answers);
         self.grant();
+
+        // A recall that found no connection must not close the next one, however much later that comes.
+        self.recalled().now_or_never();
         for _ in 0..overdraft.div_ceil(OVERDRAFT_PER_RECALL) {
             self.0.recall.notify_one();
         }
@@ -503,7 +507,6 @@ impl<K: Copy + Ord> Tally<K> {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use futures_util::FutureExt;
     use rpc_core::sim::World;
 
     use super::*;
@@ -545,7 +548,11 @@ mod tests {
             assert!(budget.recalled().now_or_never().is_some());
             assert!(budget.take(Share::Connections, MODEST, 1).is_err());
 
+            budget.set_room(4_000);
             drop(connections);
+            budget.set_room(4_000);
+            assert!(budget.recalled().now_or_never().is_none());
+
             let _body = budget.take(Share::Bodies, GREEDY, 3_000).unwrap();
             assert!(budget.take(Share::Bodies, MODEST, 100).is_err());
             budget.set_room(usize::MAX);

@@ -28,11 +28,13 @@ pub(crate) const MEMORY_MIN: usize = 128 << 20;
 pub(crate) const MONITORING_CONNECTIONS_MAX: usize = 64;
 pub(crate) const MONITORING_MEMORY: usize = 16 << 20;
 
-// Bytes that the budget is charged for things whose size is not known exactly.
+// Bytes that the budget is charged for things whose size is not known exactly. `tests/charges.rs` measures them.
 /// Connection with its buffers.
-pub(crate) const CONNECTION_COST: usize = 16 * 1024;
+pub(crate) const CONNECTION_COST: usize = 28 * 1024;
+/// Further buffers of a connection with HTTP/2.
+pub(crate) const HTTP2_COST: usize = 16 * 1024;
 /// TLS of a connection.
-pub(crate) const TLS_COST: usize = 16 * 1024;
+pub(crate) const TLS_COST: usize = 12 * 1024;
 /// Handshake of TLS, whose messages may have this size.
 pub(crate) const HANDSHAKE_COST: usize = 64 * 1024;
 /// Request with its task.

@@ -138,7 +138,7 @@ pub(crate) fn trailed(content: Type, body: Bytes, trailers: HeaderMap) -> HttpRe
 /// Creates an answer with a JSON value.
 pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> HttpReply {
     match serde_json::to_vec(value) {
-        Ok(body) => whole(status, Type::Json, body),
+        Ok(body) => whole(status, Type::Json, fitted(body)),
         // The answers of this crate have only keys that are text.
         Err(error) => whole(StatusCode::INTERNAL_SERVER_ERROR, Type::Text, error.to_string()),
     }
@@ -149,7 +149,15 @@ pub(crate) fn line(value: &impl Serialize) -> Bytes {
     // As in `json`.
     let mut line = serde_json::to_vec(value).unwrap_or_default();
     line.push(b'\n');
-    line.into()
+    fitted(line)
+}
+
+/// Frees the spare capacity of an encoded answer, because only its length is charged.
+pub(crate) fn fitted(mut bytes: Vec<u8>) -> Bytes {
+    if bytes.capacity() - bytes.len() > COVERED_SIZE_MAX {
+        bytes.shrink_to_fit();
+    }
+    bytes.into()
 }
 
 /// Creates an answer whose body is sent part by part. An error aborts it, so that the client cannot take it

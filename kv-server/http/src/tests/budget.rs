@@ -20,7 +20,7 @@ use crate::memory::limits::{Limits, OPEN_BODY_SIZE_MAX};
 /// 416 as a guest.
 const MEMORY: usize = 12 << 20;
 const PUT: &str = "etcdserverpb.KV/Put";
-const WATCH: &str = "etcdserverpb.Watch/Watch";
+pub(super) const WATCH: &str = "etcdserverpb.Watch/Watch";
 
 async fn small_port() -> Port {
     Port::with(Limits { memory: MEMORY, ..Limits::default() }, |_| ()).await
@@ -30,7 +30,7 @@ fn put(size: usize) -> PutRequest {
     PutRequest { key: "a".into(), value: vec![0; size].into(), ..PutRequest::default() }
 }
 
-fn watch(key: impl Into<Bytes>) -> WatchRequest {
+pub(super) fn watch(key: impl Into<Bytes>) -> WatchRequest {
     let create = WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() };
     WatchRequest { create_request: Some(create), ..WatchRequest::default() }
 }
@@ -60,7 +60,7 @@ async fn rest(stream: &mut TcpStream) -> String {
 }
 
 /// Returns the bytes that are charged to the budget, with those for this question.
-async fn charged(port: &Port) -> usize {
+pub(super) async fn charged(port: &Port) -> usize {
     let metrics = port.plain("GET", "/metrics", "").await;
     let value = metrics.text().lines().find_map(|line| line.strip_prefix("kv_http_memory_bytes "));
     value.unwrap().parse().unwrap()
@@ -170,8 +170,8 @@ async fn messages_that_back_up_are_charged() {
         Bytes::from(frame(&WatchRequest { create_request, ..WatchRequest::default() }).repeat(1_000));
     let endless = stream::iter([frame(&watch("a"))]).chain(stream::repeat(refused));
     let _unread = client.send(WATCH, body_of(endless.map(io::Result::Ok))).await;
-    // 64 KiB that were read ahead, a window of 64 KiB, and about 50 KiB for two connections with a request each.
-    while charged(&port).await < 160 << 10 {}
+    // 64 KiB that were read ahead, a window of 64 KiB, and about 90 KiB for two connections with a request each.
+    while charged(&port).await < 200 << 10 {}
     assert_eq!(port.plain("PUT", "/kv/b", "1").await.status, 200);
     assert!(charged(&port).await < 512 << 10);
 }

@@ -196,7 +196,7 @@ impl Writer {
                     self.keys(page.items, field, is_first)
                 }
             };
-            Ok(Some((bytes.into(), (fragments, read))))
+            Ok(Some((reply::fitted(bytes), (fragments, read))))
         })
     }
 }
