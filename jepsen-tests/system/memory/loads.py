@@ -7,6 +7,7 @@ import base64
 import http.client
 import json
 import os
+import re
 import socket
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
@@ -17,6 +18,7 @@ from rig import PATIENCE, Failure
 
 PREFIX = "fill/"
 FULL = "of memory that this node has for them"
+NO_WATCH = re.compile(rb"too many (watches|requests)")
 
 
 def encoded(data: bytes) -> str:
@@ -110,7 +112,7 @@ class Loads:
             answer = http.client.HTTPResponse(self.send(held, "watch", ({"create_request": {"key": key}} for key in keys)))
             with answer:
                 answer.begin()
-                if answer.status != 200 or any(b"memory" in answer.readline() for _ in range(100)):
+                if answer.status != 200 or any(NO_WATCH.search(answer.readline()) for _ in range(100)):
                     return count
         raise Failure("no watch is refused")
 

@@ -40,6 +40,11 @@ def wait_for_keys(cluster: Confined, count: int, step: str) -> None:
     cluster.report(step)
 
 
+def has_equal_keys(cluster: Confined) -> bool:
+    charges = [view.get("counters", {}).get("charged_keys_bytes") for view in cluster.status().get("nodes", [])]
+    return len(charges) == len(cluster.ids) and all(charge and charge == charges[0] for charge in charges)
+
+
 def live_through_everything(cluster: Confined, count: int) -> None:
     """Restarts a full cluster in both ways, replaces a member, deletes all keys, and writes again."""
     cluster.kill()
@@ -84,7 +89,10 @@ def test_everything_at_once(rig: Rig, mebibytes: int) -> None:
         # This node cannot refuse the keys, so it must take its memory back from the watches.
         cluster.report(f"{loads_at(cluster, other).watches(held)} watches")
         loads.keys(200, 6)
-        wait_for_keys(cluster, loads.key_count, f"{loads.key_count} keys")
+        # The remaining watches may still fill its HTTP port, which then refuses new connections.
+        eventually("all nodes are charged for the same keys", lambda: has_equal_keys(cluster), 300, pause_max=2)
+        cluster.report("keys and watches")
+    wait_for_keys(cluster, loads.key_count, f"{loads.key_count} keys")
 
     cluster.kill(other)
     cluster.report(f"{loads.leases()} leases")
