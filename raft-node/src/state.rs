@@ -14,6 +14,7 @@ pub mod host;
 pub(crate) mod levels;
 pub mod machine;
 pub(crate) mod memory;
+pub(crate) mod newer_format;
 pub(crate) mod registry;
 pub(crate) mod retention;
 pub(crate) mod session;

@@ -152,9 +152,9 @@ pub enum StartError {
         /// Id in the configuration.
         configured: u64,
     },
-    /// The data is damaged, or has a format that this version does not support.
+    /// The data is damaged.
     Damaged(String),
-    /// The disk failed.
+    /// The disk failed. Intact data of a newer format gives the kind `Unsupported`.
     Disk(io::Error),
 }
 
@@ -176,6 +176,7 @@ impl fmt::Display for StartError {
                 write!(f, "the data folder belongs to node {found}, not to node {configured}")
             }
             Self::Damaged(what) => write!(f, "the data folder is damaged: {what}"),
+            Self::Disk(error) if error.kind() == io::ErrorKind::Unsupported => write!(f, "{error}"),
             Self::Disk(error) => write!(f, "disk: {error}"),
         }
     }

@@ -135,7 +135,7 @@ impl Archive {
                 let content = self.keys.open(name, key_id, &object)?;
                 let charged = Charged { _memory: self.charge(content.len()), content };
                 Content::decode(Bytes::from_owner(charged))
-                    .ok_or_else(|| Error::damaged(name, "needs a newer version"))
+                    .ok_or_else(|| Error::newer(name, "an unknown header"))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Error::damaged(name, "is missing")),
             Err(error) if matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::NotConnected) => {

@@ -22,13 +22,21 @@ pub enum Error {
         /// End of a sentence that begins with that name.
         reason: String,
     },
-    /// The backups do not have the requested state. The text says why, and what they have.
+    /// The backups do not have the requested state in a format that this version reads. The text says why.
     Unreachable(String),
 }
 
 impl Error {
     pub(crate) fn damaged(object: &str, reason: impl Into<String>) -> Self {
         Self::Damaged { object: object.to_owned(), reason: reason.into() }
+    }
+
+    /// Returns the error for an intact object of a newer format. It must not be reported as damaged, and then replaced.
+    pub(crate) fn newer(object: &str, unknown: &str) -> Self {
+        Self::Unreachable(format!(
+            "{object} has a newer format ({unknown}), and needs a newer version of this program: at least the one \
+             that wrote it"
+        ))
     }
 }
 

@@ -119,8 +119,8 @@ impl Reader {
         let Downloaded { part, mut content } = downloaded?;
         let mut records = Vec::new();
         while !content.is_empty() && !self.is_done {
-            let record = Record::decode(&mut content)
-                .ok_or_else(|| Error::damaged(&part.name, "has a record that needs a newer version"))?;
+            let record =
+                Record::decode(&mut content).ok_or_else(|| Error::newer(&part.name, "an unknown record"))?;
             if part.is_full || self.accept(&record, &part)? {
                 records.push(record);
             }

@@ -141,8 +141,7 @@ async fn read(archive: &Archive, artifact: &Artifact, name: &str, size: u64) -> 
     let mut records = archive.get(name, size, &artifact.key_id).await?.records;
     let mut revisions = 0..0;
     while !records.is_empty() {
-        let record = Record::decode(&mut records)
-            .ok_or_else(|| Error::damaged(name, "has a record that needs a newer version"))?;
+        let record = Record::decode(&mut records).ok_or_else(|| Error::newer(name, "an unknown record"))?;
         let Record::Revision { revision, .. } = record else { continue };
         if revisions.is_empty() {
             revisions = revision..revision;

@@ -207,6 +207,22 @@ impl StateHead {
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, String> {
         codec::decode(bytes).map_err(|error| error.to_string())
     }
+
+    /// Returns the format level of an encoded head, or 0 if it names none. Every later format must keep it at this
+    /// place. Unlike the version byte before a head, it is covered by a checksum, so it tells newer data from damage.
+    pub(crate) fn level_in(bytes: &[u8]) -> u8 {
+        #[derive(Deserialize)]
+        struct AnyHead {
+            #[serde(rename = "x")]
+            timeline: AnyTimeline,
+        }
+        #[derive(Deserialize)]
+        struct AnyTimeline {
+            #[serde(rename = "l")]
+            level: u8,
+        }
+        codec::decode(bytes).map_or(0, |head: AnyHead| head.timeline.level)
+    }
 }
 
 /// Minimum difference between the last known revision and the first revision of a new cluster. It exceeds the

@@ -5,6 +5,7 @@
 //! ```
 //! Each object has a key of its own: HKDF-SHA256 of the backup key and the salt. So the nonce can be 0. The object's
 //! name is authenticated with it, so nothing can be renamed, reordered or moved to another cluster unnoticed.
+//! A later format must also authenticate its number, so that this version can tell it from damage.
 
 use std::fmt;
 
@@ -68,15 +69,16 @@ impl Keys {
         };
         let damaged = || Error::damaged(name, "is damaged");
         let (&format, rest) = object.strip_prefix(MAGIC).and_then(<[u8]>::split_first).ok_or_else(damaged)?;
-        if format != FORMAT {
-            return Err(Error::damaged(
-                name,
-                format!("is damaged, or needs a newer version (format {format})"),
-            ));
-        }
         let (salt, body) = rest.split_first_chunk().ok_or_else(damaged)?;
         let mut body = body.to_vec();
         let opened = key.of_object(salt).open_in_place(nonce(), Aad::from(name), &mut body);
+        // Format 1 does not authenticate its number. If the object opens under another one, only that byte has changed.
+        if format > FORMAT && opened.is_err() {
+            return Err(Error::newer(name, &format!("backup format {format}")));
+        }
+        if format != FORMAT {
+            return Err(damaged());
+        }
         let (size, block) = opened.map_err(|_| damaged())?.split_first_chunk().ok_or_else(damaged)?;
         let mut content = vec![0; (u32::from_le_bytes(*size) as usize).min(OBJECT_SIZE_MAX)];
         match lz4_flex::decompress_into(block, &mut content) {

@@ -499,6 +499,7 @@ pub(crate) struct FounderConfig {
     pub(crate) first_id: u64,
     pub(crate) data: PathBuf,
     pub(crate) key_file: Option<PathBuf>,
+    pub(crate) format_level_max: Option<u8>,
 }
 
 impl FounderConfig {
@@ -531,6 +532,7 @@ impl FounderConfig {
                 Some(file) => Some(file),
                 None => settings.optional("key_file", path)?,
             },
+            format_level_max: settings.optional("format_level_max", values::format_level)?,
         })
     }
 }

@@ -20,6 +20,7 @@ use crate::state::damage::is_repairable;
 use crate::state::entry::{Action, EntryContent, Order};
 use crate::state::head::StateHead;
 use crate::state::levels::{DRAWN_IDS_LEVEL, LARGE_LEVEL};
+use crate::state::newer_format::NewerFormat;
 use crate::state::session::{Admission, Sessions};
 use crate::types::{Proposal, StoredMembership, TypeConfig};
 
@@ -153,11 +154,21 @@ impl<S: StateMachine> Writer<'_, S> {
         let head = &mut self.replica.head;
         match order {
             Order::Raise { level } | Order::Found { level, .. } if level > self.machine.level_max() => {
-                return Err(io::Error::other(format!(
-                    "log entry {index} needs a newer version of this program: it begins format level {level}"
-                )));
+                let subject = format!("log entry {index}");
+                return Err(NewerFormat { subject, level, supported: self.machine.level_max() }.into());
             }
-            Order::Raise { level } => head.raise(level, index),
+            Order::Raise { level } => {
+                // An import raises the level before it has a cluster.
+                if head.cluster.is_some() && level > head.level() {
+                    tracing::info!(
+                        index,
+                        "the cluster has switched from format level {} to {level}: versions without that level can \
+                         no longer read its data",
+                        head.level()
+                    );
+                }
+                head.raise(level, index);
+            }
             Order::Found { cluster, session_lifetime_ms, wall_ms, level } => {
                 if head.cluster.is_none() {
                     head.begin(level, wall_ms);

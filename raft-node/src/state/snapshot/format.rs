@@ -26,6 +26,7 @@ use crate::disk::Files;
 use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::head::StateHead;
 use crate::state::levels::LEVEL;
+use crate::state::newer_format::NewerFormat;
 
 /// One row of a snapshot, with its whole value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,14 +158,20 @@ impl SnapshotReader {
         let mut reader =
             Self { input, head, buffer, offset: 0, rows: 0, crc: 0, block_crcs: 0, last_key, done: false };
         let magic = reader.take(MAGIC.len() + 1)?;
-        if !matches!(magic.strip_prefix(MAGIC), Some([version]) if (VERSION..=VERSION + LEVEL).contains(version))
-        {
+        let Some(&[version @ VERSION..=u8::MAX]) = magic.strip_prefix(MAGIC) else {
             return Err(reader.damaged("not a snapshot of this version"));
-        }
+        };
         if !reader.read_block()? {
             return Err(reader.damaged("no head"));
         }
         let head = reader.buffer.split();
+        let level = version - VERSION;
+        if level > LEVEL {
+            NewerFormat::check("the snapshot", StateHead::level_in(&head))?;
+            return Err(
+                reader.damaged(&format!("its header names format level {level}, but its content does not"))
+            );
+        }
         reader.head = StateHead::from_bytes(&head).map_err(|error| reader.damaged(&error))?;
         Ok(reader)
     }

@@ -34,6 +34,7 @@ use crate::machine::ROW_KEY_SIZE_MAX;
 use crate::state::hash;
 use crate::state::head::StateHead;
 use crate::state::levels::LEVEL;
+use crate::state::newer_format::NewerFormat;
 
 /// Rows of the state machine.
 pub(crate) const CLASS_USER: u8 = 0x00;
@@ -92,12 +93,12 @@ pub(crate) fn decode_head(item: &[u8]) -> io::Result<StateHead> {
     let damaged = |what: &str| damaged(&[CLASS_HEAD], what);
     let (&[version, ref crc @ ..], head) =
         item.split_first_chunk::<5>().ok_or_else(|| damaged("it is too short"))?;
-    if !(HEAD_VERSION..=HEAD_VERSION + LEVEL).contains(&version) {
-        let what = "a newer version of this program wrote it, or it is damaged";
-        return Err(damaged(&format!("its format {version} is unknown: {what}")));
-    }
     if *crc != crc32c::crc32c(head).to_be_bytes() {
         return Err(damaged("checksum"));
+    }
+    if !(HEAD_VERSION..=HEAD_VERSION + LEVEL).contains(&version) {
+        NewerFormat::check("the data", StateHead::level_in(head))?;
+        return Err(damaged(&format!("its format {version} is unknown")));
     }
     StateHead::from_bytes(head).map_err(|error| damaged(&error))
 }

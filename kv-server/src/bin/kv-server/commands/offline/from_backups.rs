@@ -10,7 +10,9 @@ use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holdin
 use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
+use kv_server::machine::KvMachine;
 use kv_server::offline;
+use raft_node::machine::StateMachine;
 use raft_node::offline::{Founded, describe_restore};
 use rpc_core::runtime::Runtime;
 use serde::Serialize;
@@ -83,7 +85,8 @@ pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) ->
 /// Prepares the data folder of one member of a new cluster.
 pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
     let location = backup_location(args.location.clone(), new.config())?;
-    let FounderConfig { founder, members, others, first_id, data, .. } = FounderConfig::load(new)?;
+    let FounderConfig { founder, members, others, first_id, data, format_level_max, .. } =
+        FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
     owner::act_for(&data)?;
     let folder = data_folder::at(&data);
@@ -110,11 +113,12 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         folder.finish_restore().map_err(unusable)?;
         Ok((verified, Some(founded)))
     };
-    let (verified, founded) = run(async |runtime| {
+    let (mut verified, founded) = run(async |runtime| {
         let archive = location.archive(&runtime);
         // The cluster may still run, as beside a trial restore.
         holding(&archive, load(&runtime, archive.clone())).await
     })?;
+    verified.warnings.extend(format_level_max.and_then(passed_hold));
     match format {
         Format::Json => print_json(&RestoredObject {
             data: data.display().to_string(),
@@ -124,6 +128,19 @@ pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Resu
         }),
         Format::Simple => print(&restored_text(&verified, &data, founded, first_id)),
     }
+}
+
+/// Returns a warning if the restored data is above the level `held`. Backups do not name the level that their records
+/// need, so only the highest one is safe for them.
+fn passed_hold(held: u8) -> Option<String> {
+    let level = KvMachine.level_max();
+    (held < level).then(|| {
+        format!(
+            "format_level_max = {held} does not apply to a restore from the backups: the new cluster has format level \
+             {level}, which older versions cannot read. To keep the way back, start no node: set this data aside, and \
+             restore with the older version"
+        )
+    })
 }
 
 fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, first_id: u64) -> String {

@@ -1,0 +1,46 @@
+//! Error for intact data that only a newer version can read.
+
+use std::fmt;
+use std::io;
+
+use crate::state::levels::LEVEL;
+
+/// Data of a newer format. Its kind is never `InvalidData`, which would lead to a repair or a rebuild.
+#[derive(Debug)]
+pub(crate) struct NewerFormat {
+    /// Name of the data.
+    pub(crate) subject: String,
+    /// Format level of the data.
+    pub(crate) level: u8,
+    /// Highest level that this program reads.
+    pub(crate) supported: u8,
+}
+
+impl NewerFormat {
+    /// Fails if `level` is above those of this crate.
+    pub(crate) fn check(subject: &str, level: u8) -> io::Result<()> {
+        if level > LEVEL {
+            return Err(Self { subject: subject.to_owned(), level, supported: LEVEL }.into());
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for NewerFormat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { subject, level, supported } = self;
+        write!(
+            f,
+            "{subject} has a newer format, and needs a newer version of this program: one that reads format level \
+             {level}. This one reads levels up to {supported}"
+        )
+    }
+}
+
+impl std::error::Error for NewerFormat {}
+
+impl From<NewerFormat> for io::Error {
+    fn from(newer: NewerFormat) -> Self {
+        Self::new(io::ErrorKind::Unsupported, newer)
+    }
+}
