@@ -73,8 +73,8 @@ class Release:
         [commands] = blocks("Connect")
         # On a control plane, port 2379 is taken.
         worker = self.cluster.nodes[2]
-        forward, _, put = commands.partition("&\n")
-        worker.run(f"{forward} >/dev/null 2>&1 &")
+        forward, _, put = commands.partition("& } &&\n")
+        worker.run(f"{forward} >/dev/null 2>&1 & }}")
         eventually("a write through the forwarded port", lambda: worker.run(put, says="OK"))
 
     def scale(self) -> None:
@@ -105,7 +105,8 @@ class Release:
         self.run(blocks("Uninstall")[0])
 
         restore, send = blocks("Restore")
-        self.run(restore.replace(",restore.until=latest", "").replace("kubectl wait", f"{send}kubectl wait"))
+        restore = restore.replace(",restore.until=latest", "")
+        self.run(restore.replace("kubectl wait", f"{send.rstrip()} &&\nkubectl wait"))
 
     def lose_a_node(self) -> None:
         lost = self.cluster.nodes[2]

@@ -46,3 +46,8 @@ def checked(line: str) -> str:
     if comment.startswith("prints "):
         return f'[ "$({command})" = {shlex.quote(comment.removeprefix("prints "))} ]'
     return command
+
+
+def must_succeed(block: str) -> str:
+    """Returns a block that ends `bash -e` if it fails. By itself, the shell ignores a failure before `&&`."""
+    return f"{block.rstrip()}\n[ $? = 0 ]\n"

@@ -1,30 +1,41 @@
-"""docs/guides/disaster-recovery.md, typed at three machines of `init`, for which loopback addresses stand."""
+"""The guides to disaster recovery and upgrades, typed at three machines of `init` on loopback addresses."""
 
 import os
 import re
+import shlex
+from pathlib import Path
+from textwrap import dedent
 
 import pytest
 from rig import TOP, Rig
 
-pytestmark = [pytest.mark.gate, pytest.mark.namespaces]
+from .commands import must_succeed
+
+pytestmark = pytest.mark.namespaces
 
 # `at N` changes to machine N. The other functions stand for what the package has there.
+# If `previous` names a program, the machines begin with that one.
 CLUSTER = r"""
 at() { machine=$PWD/kv-cluster/127.0.0.$1; }
 chown() { :; }
+installed() { cat "$machine/installed" 2> /dev/null || echo "${previous:-$(type -P kv-server)}"; }
+kv-server() { "$(installed)" "$@"; }
+dpkg() {
+  if [[ $3 = old/* ]]; then echo "$previous"; else type -P kv-server; fi > "$machine/installed"
+  if [ -e "$machine/pid" ]; then systemctl stop && systemctl start; fi
+}
 systemctl() {
   if [ "$1" = start ]; then
-    kv-server run --config "$machine/kv-server.toml" >> "$machine/log" 2>&1 &
+    "$(installed)" run --config "$machine/kv-server.toml" >> "$machine/log" 2>&1 &
     echo $! > "$machine/pid"
   elif [ -e "$machine/pid" ]; then
-    kill "$(cat "$machine/pid")"
-    wait "$(cat "$machine/pid")"
-    rm "$machine/pid"
+    kill "$(cat "$machine/pid")" && wait "$(cat "$machine/pid")" && rm "$machine/pid"
   fi
 }
 lose() { for number; do at "$number"; systemctl stop; rm -r "$machine/data"; done; }
 healthy() { until kv-client status --check; do sleep 0.2; done; }
 
+at 1
 kv-server init 127.0.0.1 127.0.0.2 127.0.0.3 --backup-to "$PWD/backups"
 export KV_CLIENT_CONFIG=$PWD/kv-cluster/admin/client.toml
 for number in 1 2 3; do at $number; systemctl start; done
@@ -44,35 +55,39 @@ echo the end
 """
 
 
-def blocks(heading: str) -> list[str]:
+def blocks(heading: str, guide: str = "disaster-recovery") -> list[str]:
     """Returns the blocks of commands in a section, with the paths and hosts of this cluster."""
-    page = (TOP / "docs/guides/disaster-recovery.md").read_text()
-    section = page.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    page = (TOP / f"docs/guides/{guide}.md").read_text()
+    section = page.split(f"# {heading}\n")[1].split("\n## ")[0]
     section = section.replace("/etc/kv", "$machine").replace("/var/lib/kv-server", "$machine/data")
     section = re.sub(r"\bkv(\d)\b", r"127.0.0.\1", section)
-    return re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    found = re.findall(r"^ *```sh\n(.*?)^ *```", section, re.MULTILINE | re.DOTALL)
+    return [must_succeed(dedent(block)) for block in found]
 
 
 def everywhere(block: str) -> str:
     return f"for number in 1 2 3; do at $number\n{block}done"
 
 
-def type_in(rig: Rig, *steps: str) -> None:
+def type_in(rig: Rig, *steps: str, setup: str = "") -> None:
     env = {"PATH": f"{rig.programs}:{os.environ['PATH']}"}
-    rig.run("bash", "-exc", "\n".join([CLUSTER, *steps, RESULT]), env=env, says="the end", seconds=300)
+    rig.run("bash", "-exc", "\n".join([setup, CLUSTER, *steps, RESULT]), env=env, says="the end", seconds=300)
 
 
+@pytest.mark.gate
 def test_a_node_with_lost_or_corrupt_data_is_rebuilt(rig: Rig) -> None:
     lost, corrupt = blocks("Rebuild a node")
     type_in(rig, "lose 3", lost, "healthy", 'systemctl stop; echo junk > "$machine/data/files/identity"', corrupt)
 
 
+@pytest.mark.gate
 def test_one_survivor_becomes_a_new_cluster(rig: Rig) -> None:
     look, recover, add = blocks("After the loss of a quorum")
     start_others = "at 2; systemctl start; at 3; systemctl start"
     type_in(rig, FIRST_HAS_KEY, "lose 2 3; at 1", look, recover, start_others, add)
 
 
+@pytest.mark.gate
 def test_a_recovery_notices_outdated_settings(rig: Rig) -> None:
     recover = """
 at 1; systemctl stop
@@ -83,13 +98,49 @@ systemctl start
     type_in(rig, FIRST_HAS_KEY, recover)
 
 
+@pytest.mark.gate
 def test_the_backups_are_restored(rig: Rig) -> None:
     restore, start = blocks("Restore from the backups")
     is_verified = 'until kv-client status | grep "verified revision $revision,"; do sleep 0.2; done'
-    type_in(rig, is_verified, "lose 1 2 3", everywhere(restore), everywhere(start))
+    warns_of_hold = """
+KV_FORMAT_LEVEL_MAX=9 kv-server restore --config "$machine/kv-server.toml" --data trial --until latest > said
+grep 'warning: format_level_max = 9 does not apply' said
+"""
+    type_in(rig, is_verified, "lose 1 2 3", warns_of_hold, everywhere(restore), everywhere(start))
 
 
+@pytest.mark.gate
 def test_a_snapshot_file_is_restored(rig: Rig) -> None:
     [restore] = blocks("Restore a snapshot file")
     set_aside = 'systemctl stop; kv-server set-aside "$machine/data"\n'
     type_in(rig, "kv-client snapshot save backup", everywhere(set_aside), everywhere(restore))
+
+
+@pytest.mark.gate
+def test_a_failed_restore_starts_no_node(rig: Rig) -> None:
+    [restore] = blocks("Restore a snapshot file")
+    lost, _ = blocks("Rebuild a node")
+    type_in(rig, "lose 3", f"if {restore}then exit 1; fi", '[ ! -e "$machine/pid" ]', lost)
+
+
+def upgrade_then(rig: Rig, released: Path, *steps: str) -> None:
+    """Upgrades a cluster of the previous release with its level held. The steps must lead back to that release."""
+    [upgrade] = blocks("Upgrade", "upgrade")
+    trial = ["kv-client snapshot save backup", everywhere(upgrade), "kv-client put trial yes"]
+    is_back = everywhere('[ "/proc/$(cat "$machine/pid")/exe" -ef "$previous" ]\n')
+    type_in(rig, *trial, *steps, "healthy", is_back, setup=f"previous={shlex.quote(str(released / 'kv-server'))}")
+
+
+@pytest.mark.release("679ab68")
+def test_a_rollback_before_the_switch_keeps_all_writes(rig: Rig, released: Path) -> None:
+    downgrade, _, _ = blocks("Roll back", "upgrade")
+    upgrade_then(rig, released, everywhere(downgrade), '[ "$(kv-client get trial)" = yes ]')
+
+
+@pytest.mark.release("679ab68")
+def test_a_rollback_after_the_switch_serves_the_snapshot(rig: Rig, released: Path) -> None:
+    _, set_aside, restore = blocks("Roll back", "upgrade")
+    switch = 'sed -i /^format_level_max/d "$machine/kv-server.toml"; systemctl stop; systemctl start; healthy\n'
+    is_announced = 'until grep "switched from format level 9 to 10" "$machine/log"; do sleep 0.2; done\n'
+    steps = map(everywhere, [switch, is_announced, set_aside, restore])
+    upgrade_then(rig, released, *steps, "healthy", "kv-client cas trial --absent again")

@@ -6,13 +6,13 @@ import re
 import pytest
 from rig import TOP, Rig
 
-from .commands import checked
+from .commands import checked, must_succeed
 
 pytestmark = [pytest.mark.gate, pytest.mark.namespaces]
 
 
 def test_the_tutorial(rig: Rig) -> None:
     blocks = re.findall(r"^```sh\n(.*?)^```", (TOP / "docs/tutorial.md").read_text(), re.MULTILINE | re.DOTALL)
-    script = "\n".join(checked(line) for block in blocks for line in block.splitlines())
+    script = "".join(must_succeed("\n".join(map(checked, block.splitlines()))) for block in blocks)
     env = {"PATH": f"{rig.programs}:{os.environ['PATH']}"}
     rig.run("bash", "-exc", f"{script}\necho the end", env=env, says="the end", seconds=300)

@@ -41,7 +41,7 @@ class Site:
     def install(self) -> None:
         [commands] = guide.blocks("install", "Set up three machines")
         for command in commands.splitlines():
-            self.admin.run(command)
+            self.admin.run(command.removesuffix(" &&"))
         self.greet()
 
     def greet(self) -> int:
