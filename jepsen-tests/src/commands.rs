@@ -3,6 +3,7 @@
 
 mod binary;
 mod chosen;
+pub(crate) mod explore;
 mod folder;
 pub(crate) mod plant;
 #[cfg(feature = "power")]

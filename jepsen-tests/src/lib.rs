@@ -19,3 +19,6 @@ pub mod runner;
 pub mod simulation;
 pub mod switch;
 pub mod workload;
+
+#[doc(hidden)]
+pub use self::operator::search;

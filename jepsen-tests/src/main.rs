@@ -23,6 +23,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    Explore(commands::explore::Args),
     Plant(commands::plant::Args),
     #[cfg(feature = "power")]
     Power(commands::power::Args),
@@ -40,12 +41,13 @@ fn main() -> ExitCode {
     let command = Cli::parse().command;
     // Simulated nodes fail by plan, thousands of times: their error lines are noise.
     let usual = match command {
-        Command::Plant(_) | Command::Shrink(_) | Command::Sim(_) => "jepsen_tests=info",
+        Command::Explore(_) | Command::Plant(_) | Command::Shrink(_) | Command::Sim(_) => "jepsen_tests=info",
         _ => "jepsen_tests=info,error",
     };
     let filter = tracing_subscriber::EnvFilter::try_from_env("KV_LOG").unwrap_or_else(|_| usual.into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     match command {
+        Command::Explore(args) => commands::explore::run(&args).into(),
         Command::Plant(args) => commands::plant::run(&args).into(),
         #[cfg(feature = "power")]
         Command::Power(args) => commands::power::run(&args).into(),

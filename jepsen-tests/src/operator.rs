@@ -25,6 +25,7 @@ mod repair;
 mod restores;
 mod runbooks;
 mod scribe;
+pub mod search;
 mod staff;
 mod standby;
 mod state;

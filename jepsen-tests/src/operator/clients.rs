@@ -98,7 +98,7 @@ pub(super) async fn audit(operator: &Operator, episode: u64) -> Result<(), Strin
 }
 
 #[expect(deprecated, reason = "the released requests are checked too")]
-async fn written_keys(client: &Client) -> Result<BTreeSet<Bytes>, String> {
+pub(super) async fn written_keys(client: &Client) -> Result<BTreeSet<Bytes>, String> {
     let mut found = BTreeSet::new();
     let mut next = Some(Bytes::from("w/"));
     while let Some(from) = next {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::layout;
 
 /// Database and log of one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct EtcdFiles {
     /// The machines below this number are the voters.
     pub(super) voter_count: u64,
@@ -22,11 +22,13 @@ pub(super) struct EtcdFiles {
     pub(super) keys: Vec<String>,
     /// `etcdutl snapshot restore` has made the files.
     pub(super) is_restored: bool,
+    /// `etcdutl defrag` has rewritten the database, with the same contents.
+    pub(super) is_defragmented: bool,
 }
 
 impl EtcdFiles {
     pub(super) fn version(&self) -> String {
-        self.revision.to_string()
+        format!("{}-{}", self.revision, self.is_defragmented)
     }
 
     pub(super) fn source(&self) -> Source {

@@ -60,6 +60,19 @@ impl Layout {
         }
     }
 
+    /// Returns the layout of the search: the nodes run as `etcd`, and replace themselves.
+    pub(super) fn plain(style: Style) -> Self {
+        Self {
+            style,
+            replace_lost: true,
+            lease_reads: false,
+            has_short_log: false,
+            backups: None,
+            is_impatient: false,
+            is_etcd: true,
+        }
+    }
+
     pub(super) fn founder_count(self) -> u64 {
         match self.style {
             Style::Listed => 3,

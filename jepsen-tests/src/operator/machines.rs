@@ -1,6 +1,7 @@
 //! Machines with a folder and a process each. A process runs [`StartupConfig`] as the program does, under a supervisor.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use raft_node::{NodeConfig, Profile, offline};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
 use rpc_core::sim::{OBSERVER, World};
 
@@ -135,6 +136,11 @@ impl Machines {
     /// Returns the reasons why nodes have ended, other than refusals.
     pub(super) fn failures(&self) -> Vec<String> {
         self.lock().iter().filter_map(|machine| machine.failure.clone()).collect()
+    }
+
+    /// Returns and forgets that reason for one machine.
+    pub(super) fn take_failure(&self, number: u64) -> Option<String> {
+        self.lock()[number as usize].failure.take()
     }
 
     /// Returns a client that uses only the node of one machine.
@@ -417,6 +423,10 @@ impl Surroundings for Console {
 
     fn names(&self) -> Arc<dyn Resolver> {
         Arc::new(self.machines.network.clone())
+    }
+
+    fn answers_tcp(&self, _address: SocketAddr) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(self.machines.network.passes_tcp()))
     }
 
     fn tell(&self, sentence: &str) {

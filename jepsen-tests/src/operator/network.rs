@@ -28,6 +28,7 @@ struct State {
     last_host: u8,
     last_port: u16,
     is_disturbed: bool,
+    passes_tcp: bool,
 }
 
 impl Network {
@@ -40,6 +41,7 @@ impl Network {
             last_host: MACHINES as u8,
             last_port: 10_000,
             is_disturbed: false,
+            passes_tcp: false,
         };
         Self { world: world.clone(), state: Arc::new(Mutex::new(state)) }
     }
@@ -76,6 +78,16 @@ impl Network {
         });
     }
 
+    /// Puts a machine behind a firewall that drops only UDP, so it can tell that the others run.
+    pub(super) fn block_udp(&self, number: u64) {
+        self.partition(&[number]);
+        self.state().passes_tcp = true;
+    }
+
+    pub(super) fn passes_tcp(&self) -> bool {
+        self.state().passes_tcp
+    }
+
     /// Makes all links lose, repeat and reorder datagrams.
     pub(super) fn degrade(&self) {
         self.set_links(|_, _| LinkPolicy {
@@ -92,6 +104,7 @@ impl Network {
         let mut state = self.state();
         state.published = state.addresses.clone();
         state.is_disturbed = false;
+        state.passes_tcp = false;
     }
 
     pub(super) fn is_disturbed(&self) -> bool {

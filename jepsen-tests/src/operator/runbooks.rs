@@ -41,10 +41,16 @@ async fn run(operator: &mut Operator, choice: u64, snapshot: &EtcdFiles) -> Resu
 }
 
 /// Returns the files that `etcdutl snapshot restore` makes of a snapshot of the healthy cluster.
-async fn save_snapshot(operator: &Operator) -> Result<EtcdFiles, String> {
+pub(super) async fn save_snapshot(operator: &Operator) -> Result<EtcdFiles, String> {
     let (_, leader) = operator.await_leader().await?;
     let keys = Keys::newest(&leader)?.below("");
-    Ok(EtcdFiles { voter_count: operator.count, revision: state::revision(&leader), keys, is_restored: true })
+    Ok(EtcdFiles {
+        voter_count: operator.count,
+        revision: state::revision(&leader),
+        keys,
+        is_restored: true,
+        is_defragmented: false,
+    })
 }
 
 /// Deletes `member/` everywhere to free its space, and restarts all members.

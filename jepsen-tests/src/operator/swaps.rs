@@ -105,6 +105,7 @@ fn run_etcd(operator: &mut Operator) {
             revision: first_revision + count,
             keys,
             is_restored: false,
+            is_defragmented: false,
         };
         operator.machines.get(number).volume.put_etcd(&files);
     }

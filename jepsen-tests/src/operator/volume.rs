@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_server::folder::names::{DATABASE, FILES, MOVING, UNFINISHED, inside};
+use kv_server::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
 use kv_server::folder::{DataFolder, DiskSpace, Volume};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
@@ -114,6 +114,26 @@ impl SimVolume {
     pub(super) fn put_etcd(&self, files: &EtcdFiles) {
         let text = serde_json::to_string(files).expect("numbers and text are JSON");
         self.tree().insert(DATABASE, Content::Text(text));
+    }
+
+    /// Does what `etcdutl defrag` does.
+    pub(super) fn defragment_etcd(&self) {
+        if let Some(files) = self.etcd() {
+            self.put_etcd(&EtcdFiles { is_defragmented: true, ..files });
+        }
+    }
+
+    /// Replaces `member/` with the one in `image`.
+    pub(super) fn put_member_of(&self, image: &Self) {
+        let member = image.tree().clone().take(MEMBER);
+        self.delete(MEMBER);
+        self.tree().entries.extend(member);
+    }
+
+    /// Returns all paths, and what a start would see.
+    pub(super) fn describe(&self) -> String {
+        let paths: Vec<String> = self.tree().entries.keys().cloned().collect();
+        format!("{paths:?} {:?} {:?}", self.etcd(), self.copy().folder().state())
     }
 
     /// Does what `rm -rf` does.
