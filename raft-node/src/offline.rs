@@ -12,6 +12,7 @@ mod salvage;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -23,6 +24,7 @@ use rpc_core::runtime::Runtime;
 
 #[doc(hidden)]
 pub use self::salvage::{Losses, salvage};
+use crate::consensus::history::History;
 use crate::disk::{Disk, Files};
 use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
@@ -150,6 +152,34 @@ pub async fn inspect<S: StateMachine>(
         committed: bounds.committed.map(LogPosition::of),
         state,
         snapshots,
+    })
+}
+
+/// Returns the history of the state that [`recover`] would make. It applies the whole log, so `copy` must be thrown away.
+///
+/// # Errors
+/// As [`inspect`].
+#[doc(hidden)]
+pub async fn history(
+    runtime: &Runtime,
+    copy: &Disk,
+    machine: Arc<dyn StateMachine>,
+) -> Result<History, StartError> {
+    let Storage { identity, log, mut host } = Storage::open_existing(runtime, copy, machine)?;
+    log.committed().store(u64::MAX, Ordering::Relaxed);
+    apply(&mut host, &log, u64::MAX).await.map_err(StartError::from_io)?;
+    let head = host.head();
+    let has_forked = matches!(identity.transit, Some(Transit::Departed(_)));
+    Ok(History {
+        cluster: identity.cluster,
+        has_writes: identity
+            .ancestry
+            .as_ref()
+            .is_none_or(|began| began.is_left(head.revision(), head.rows_hash)),
+        ancestry: identity.ancestry,
+        log_end: (!has_forked).then(|| head.last_applied.into()),
+        revision: head.revision(),
+        has_unapplied: false,
     })
 }
 

@@ -41,6 +41,7 @@ pub const LIFECYCLE_BUGS: &[Bug] = &[
     CALLERS_IGNORED,
     RESTORE_UNASKED,
     FORK_IGNORED,
+    SUCCESSOR_FORGOTTEN,
     ADDRESS_BY_GUESS,
     DEFAULT_PUBLISHED,
     READ_BEFORE_DATA,
@@ -106,6 +107,8 @@ pub(crate) const CALLERS_IGNORED: Bug = Bug::new(
 );
 pub(crate) const RESTORE_UNASKED: Bug =
     Bug::new("restore-unasked", "each restored member serves without asking the others");
+pub(crate) const SUCCESSOR_FORGOTTEN: Bug =
+    Bug::new("successor-forgotten", "a superseded member serves again while the new cluster restarts");
 pub(crate) const FORK_IGNORED: Bug =
     Bug::new("fork-ignored", "a copy from before the cluster grew goes on as its only voter");
 pub(crate) const ADDRESS_BY_GUESS: Bug =

@@ -25,6 +25,12 @@ pub fn inspect<'a>(runtime: &'a Runtime, disk: &'a Disk) -> Operation<'a, Inspec
     Box::pin(offline::inspect(runtime, disk, Arc::new(KvMachine)))
 }
 
+/// Reads the history of a disk that is thrown away afterwards, as [`offline::history`].
+#[doc(hidden)]
+pub fn history<'a>(runtime: &'a Runtime, copy: &'a Disk) -> Operation<'a, raft_node::startup::History> {
+    Box::pin(offline::history(runtime, copy, Arc::new(KvMachine)))
+}
+
 /// Initializes an empty disk with the state in a snapshot file, as [`offline::restore`].
 pub fn restore<'a>(
     runtime: &'a Runtime,

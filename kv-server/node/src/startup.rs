@@ -181,6 +181,8 @@ impl StartupConfig {
             let notice = match decision {
                 Decision::Resume if server.node().lacks_majority() => Some(notice::gathering(self)),
                 Decision::Resume => removal::notice(self, server, current.as_ref()).await,
+                // The end of the process reports these, when they are durable.
+                Decision::Refuse(_) | Decision::Leave(_) => None,
                 _ => notice::of(self, server, &decision),
             };
             if notice != current {

@@ -26,6 +26,7 @@
 //! | | a committed change of the members that its own log contradicts | leave |
 //! | | a member with other committed entries, which has the quorum or shows that this folder is an older copy | leave |
 //! | | a takeover or a restore beside which it is an upstart | answer no client, and leave once that serves |
+//! | | a successor that serves all its writes and more; or nothing of one that has superseded it before | refuse |
 //! | | a stronger rival with a quorum; as a lone founder without writes, any claim | leave |
 //! | | without a leader: another cluster at most members' addresses, or its restored successor at one | refuse |
 //! | | without a leader: another cluster at one member's address | wait, and answer no reads |
@@ -65,12 +66,14 @@ mod member;
 pub(crate) mod report;
 mod restored;
 mod rival_cluster;
+pub(crate) mod survivors;
 mod takeover;
 #[cfg(test)]
 mod tests;
 pub(crate) mod verdict;
 
 use self::facts::Facts;
+pub(crate) use self::member::successor;
 use self::verdict::Decision;
 use crate::storage::identity::Transit;
 

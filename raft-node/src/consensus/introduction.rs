@@ -68,6 +68,9 @@ pub(crate) struct NodeInfo {
     /// The node serves a restored state, and not all listed members have joined it yet.
     #[serde(rename = "g", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_growing: bool,
+    /// Another member remembers entries that the node has acknowledged, and lacks.
+    #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_old_copy: bool,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

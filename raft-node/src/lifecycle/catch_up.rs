@@ -37,11 +37,7 @@ impl Lifecycle {
                     let missing = answers.missing(own, &known);
                     (missing, addresses.collect::<BTreeSet<_>>(), answers.goal())
                 };
-                if missing.is_empty()
-                    && !known.members.is_empty()
-                    && self.renew_vote(running, goal).await
-                    && self.save_is_old_copy(true).await
-                {
+                if missing.is_empty() && !known.members.is_empty() && self.renew_vote(running, goal).await {
                     break goal;
                 }
                 let deadline = self.runtime.now() + MEET_TIMEOUT;
@@ -97,7 +93,7 @@ impl Lifecycle {
 
     /// Records on the disk whether this node must contact the other members again after a restart. Returns
     /// whether the record is durable.
-    async fn save_is_old_copy(&self, is_old_copy: bool) -> bool {
+    pub(super) async fn save_is_old_copy(&self, is_old_copy: bool) -> bool {
         let saved = match encode_meta(&*self.disk.store, OLD_COPY, &is_old_copy) {
             Ok(()) => self.log.sync().await,
             Err(error) => Err(error),

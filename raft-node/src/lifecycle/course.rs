@@ -9,10 +9,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
 use crate::consensus::decision::comparison::Comparison;
-use crate::consensus::decision::decide;
 use crate::consensus::decision::facts::{Facts, RaftFacts};
 use crate::consensus::decision::report::Report;
 use crate::consensus::decision::verdict::{Decision, Join, Refusal, Wait};
+use crate::consensus::decision::{decide, successor};
 use crate::observe::status::{Phase, StopReason};
 use crate::outcome::Age;
 use crate::storage::ancestry::Ancestry;
@@ -21,16 +21,16 @@ use crate::types::Member;
 
 impl Lifecycle {
     /// Calls `look` with all that this node knows now.
-    pub(super) fn with_facts<T>(&self, look: impl FnOnce(&Facts<'_>) -> T) -> T {
+    pub(crate) fn with_facts<T>(&self, look: impl FnOnce(&Facts<'_>) -> T) -> T {
         let now = self.runtime.now();
         let own = Report::new(self.introduction(None), now);
         let raft = self.running().map(|running| self.raft_facts(running));
-        let is_old_copy = !self.contacts.is_whole();
         let state = self.lock();
         look(&Facts {
             own,
             transit: state.identity.transit.as_ref(),
             rival: state.identity.rival.as_ref(),
+            successor: state.identity.successor.as_ref(),
             members: &self.config.members,
             is_joining: self.config.joining,
             settings: &self.settings,
@@ -38,7 +38,6 @@ impl Lifecycle {
             waited: now - self.started,
             is_searching: state.is_searching,
             has_given_up: state.has_given_up,
-            is_old_copy,
             raft,
         })
     }
@@ -61,7 +60,10 @@ impl Lifecycle {
         if self.network.get().is_none() || self.has_stopped() {
             return;
         }
-        let decision = self.with_facts(decide);
+        let (successor, decision) = self.with_facts(|facts| {
+            let decision = decide(facts);
+            (successor(facts, &decision), decision)
+        });
         let is_running = self.running().is_some();
         {
             let mut state = self.lock();
@@ -80,7 +82,10 @@ impl Lifecycle {
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
         {
             // The advice is to set the folder aside. A node that lists only itself must not found a cluster then.
-            self.amend_identity(|identity| identity.rival = Some(home));
+            self.amend_identity(|identity| {
+                identity.rival = Some(home);
+                identity.successor = successor.or_else(|| identity.successor.take());
+            });
         }
 
         match decision {
@@ -150,6 +155,10 @@ impl Lifecycle {
 
     async fn refuse(self: Arc<Self>, refusal: Refusal) {
         self.end_raft().await;
+        if matches!(refusal, Refusal::Replaced { .. }) {
+            // With another such folder, it would be a quorum of the earlier members.
+            self.save_is_old_copy(true).await;
+        }
         // A supervisor starts the node again and again, and some start would fall into an outage of the other cluster.
         let contested = self.amend_identity(|identity| {
             if let Some(Transit::Restored(restore)) = &mut identity.transit {

@@ -73,6 +73,7 @@ impl Lifecycle {
             listed,
             is_restoring,
             is_growing: identity.transit == Some(Transit::Growing),
+            is_old_copy: !self.contacts.is_whole(),
             ancestry: identity.ancestry.clone(),
             membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
             membership_since: LogPosition::from(*head.membership.log_id()),
@@ -93,7 +94,7 @@ impl Lifecycle {
         let head = self.host.head();
         // After a crash, acknowledged writes may be only in the log.
         let is_replaying = head.last_applied < self.log_end_at_start;
-        is_replaying || head.revision() > began.revision || head.rows_hash != began.rows_hash
+        is_replaying || began.is_left(head.revision(), head.rows_hash)
     }
 
     /// Returns the log positions that the members have acknowledged, as far as this node knows. The leader

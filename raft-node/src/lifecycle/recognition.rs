@@ -127,13 +127,24 @@ impl Lifecycle {
             return;
         }
         self.guard.restore();
-        tracing::warn!(
-            log_end = progress.last.index(),
-            remembered = other.memory.of(own).index(),
-            "this data is an older copy: this node acknowledged entries that it does not hold. It takes no \
-             full part until it holds them again"
-        );
-        self.runtime.spawn("catch up", Arc::clone(self).catch_up());
+        let remembered = other.memory.of(own).index();
+        let lifecycle = Arc::clone(self);
+        self.runtime.spawn("catch up", async move {
+            if let Some(running) = lifecycle.running() {
+                running.raft.runtime_config().elect(false);
+            }
+            // After a restart, the member that knows this may be gone. A failure of the disk stops the node.
+            if !lifecycle.save_is_old_copy(true).await {
+                return;
+            }
+            tracing::warn!(
+                log_end = progress.last.index(),
+                remembered,
+                "this data is an older copy: this node acknowledged entries that it does not hold. It takes no \
+                 full part until it holds them again"
+            );
+            lifecycle.catch_up().await;
+        });
     }
 
     /// Looks for a member at the address in its introduction, or at the one in this node's configuration, if

@@ -137,7 +137,10 @@ impl Lifecycle {
 
     fn forget_rival(self: &Arc<Self>) {
         if self.identity().rival.is_some() && !self.has_left() && self.hears_leader() {
-            self.amend_identity(|identity| identity.rival = None);
+            self.amend_identity(|identity| {
+                identity.rival = None;
+                identity.successor = None;
+            });
         }
     }
 

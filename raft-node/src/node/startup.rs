@@ -2,7 +2,7 @@
 
 use super::Node;
 use crate::machine::StateMachine;
-use crate::startup::{Ancestry, Comparison, Decision, Home};
+use crate::startup::{Ancestry, Comparison, Decision, Home, Survivors};
 use crate::storage::identity::Transit;
 
 impl<S: StateMachine> Node<S> {
@@ -16,6 +16,19 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn comparison(&self, decision: &Decision) -> Option<Comparison> {
         self.lifecycle.comparison(decision)
+    }
+
+    /// Compares the node with the members of its cluster that answer.
+    #[doc(hidden)]
+    pub fn survivors(&self) -> Survivors {
+        let voters: Vec<u64> = self.status().members.iter().filter(|it| it.voter).map(|it| it.id).collect();
+        self.lifecycle.with_facts(|facts| Survivors::of(facts, &voters))
+    }
+
+    /// Returns whether the decision has a recent report of a node at `address`.
+    #[doc(hidden)]
+    pub fn has_heard(&self, address: &str) -> bool {
+        self.lifecycle.with_facts(|facts| facts.peer_at(address).is_some())
     }
 
     /// Returns whether the node knows an IP address for the host in `address`. Does not wait for a lookup.

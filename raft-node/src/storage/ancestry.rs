@@ -87,6 +87,11 @@ impl Ancestry {
     pub(crate) fn founded(token: Option<String>) -> Self {
         Self { source: None, token, revision: 1, rows_hash: 0, predecessor: None }
     }
+
+    /// Returns whether a state is no longer the one with which the cluster began.
+    pub(crate) fn is_left(&self, revision: u64, rows_hash: u128) -> bool {
+        revision > self.revision || rows_hash != self.rows_hash
+    }
 }
 
 impl fmt::Display for Ancestry {

@@ -44,6 +44,9 @@ pub(crate) struct Identity {
     /// Cluster because of which the folder was refused, until it serves again. If it is set aside, the node goes there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rival: Option<Home>,
+    /// Cluster that has taken the place of this one. The folder serves again only on an operator's order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) successor: Option<Home>,
 }
 
 /// Unfinished step in the life of a folder, which a restart must not forget.
@@ -121,6 +124,7 @@ impl Identity {
             ancestry: None,
             transit: None,
             rival: None,
+            successor: None,
         }
     }
 
@@ -157,6 +161,16 @@ impl Identity {
         };
         if magic[..6] != MAGIC[..6] {
             return Err(IdentityError::Damaged("it is not an identity"));
+        }
+        // The checksum of a later version must cover its number too, so that a changed number alone is damage.
+        if *magic > MAGIC
+            && crc32c::crc32c_append(crc32c::crc32c(magic), body) == u32::from_le_bytes(*checksum)
+        {
+            let version = u16::from_be_bytes([magic[6], magic[7]]);
+            let what = format!(
+                "the identity has a newer format ({version}), and needs a newer version of this program"
+            );
+            return Err(IdentityError::Disk(io::Error::new(io::ErrorKind::Unsupported, what)));
         }
         if *magic != MAGIC {
             return Err(IdentityError::Damaged("its format is of another version"));
@@ -242,6 +256,7 @@ mod tests {
             ancestry: Some(Ancestry::founded(Some("blue".to_owned()))),
             transit: Some(Transit::Restored(Restore::default())),
             rival: None,
+            successor: None,
         }
     }
 }

@@ -45,11 +45,6 @@ pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
     }
 }
 
-/// Returns one of the members at these addresses that runs, but cannot be reached.
-pub(super) async fn out_of_reach(startup: &StartupConfig, addresses: &[String]) -> Option<Silence> {
-    examine(startup, addresses).await.into_iter().find(Silence::is_running)
-}
-
 /// Returns the addresses of the members that this node needs and does not hear.
 fn suspects(startup: &StartupConfig, own: &Status) -> Vec<String> {
     let is_ready = own.is_ready();
@@ -64,7 +59,8 @@ fn suspects(startup: &StartupConfig, own: &Status) -> Vec<String> {
         .collect()
 }
 
-async fn examine(startup: &StartupConfig, addresses: &[String]) -> Vec<Silence> {
+/// Returns those of the members at these addresses that do not answer.
+pub(super) async fn examine(startup: &StartupConfig, addresses: &[String]) -> Vec<Silence> {
     if addresses.is_empty() {
         return Vec::new();
     }

@@ -43,6 +43,8 @@ pub(crate) struct Facts<'a> {
     pub(crate) transit: Option<&'a Transit>,
     /// Cluster that has kept this folder from serving, in this start or in the last one.
     pub(crate) rival: Option<&'a Home>,
+    /// Cluster that has taken the place of this node's.
+    pub(crate) successor: Option<&'a Home>,
     /// Members in the settings, including this node.
     pub(crate) members: &'a [(u64, String)],
     pub(crate) is_joining: bool,
@@ -54,8 +56,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_searching: bool,
     /// The members that do not answer count as gone.
     pub(crate) has_given_up: bool,
-    /// Another member remembers entries that this node has acknowledged, and lacks.
-    pub(crate) is_old_copy: bool,
     /// `None` until Raft runs.
     pub(crate) raft: Option<RaftFacts>,
 }
@@ -89,7 +89,7 @@ impl Facts<'_> {
     }
 
     /// Returns the node that has `address`, or else one that has answered there.
-    pub(super) fn peer_at(&self, address: &str) -> Option<&Report> {
+    pub(crate) fn peer_at(&self, address: &str) -> Option<&Report> {
         self.peers().filter(|peer| peer.is_at(address)).min_by_key(|peer| peer.place() != address)
     }
 
@@ -221,7 +221,8 @@ impl Facts<'_> {
         }
         addresses.extend(self.other_voters_of_etcd().into_iter().map(|(_, address)| address));
         if self.raft.is_none() {
-            addresses.extend(self.rival.iter().flat_map(|rival| &rival.addresses).map(String::as_str));
+            let known = self.rival.into_iter().chain(self.successor);
+            addresses.extend(known.flat_map(|home| &home.addresses).map(String::as_str));
         }
 
         let is_foreign = |peer: &&Report| peer.cluster.is_some() && peer.cluster != own.cluster;

@@ -6,8 +6,9 @@ use super::facts::Facts;
 use super::report::Report;
 use super::rival_cluster::is_rival_cluster;
 use super::verdict::{Decision, Refusal, Wait};
+use crate::consensus::history::Relation;
 use crate::plant;
-use crate::storage::identity::Departure;
+use crate::storage::identity::{Departure, Home};
 
 pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
     let own = &facts.own;
@@ -35,6 +36,9 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
         return decision;
     }
     if facts.raft.is_none() {
+        if let Some(decision) = facts.successor.and_then(|successor| after_succession(facts, successor)) {
+            return decision;
+        }
         return if has_asked_enough(facts) { Decision::Resume } else { Decision::Wait(Wait::Listening) };
     }
 
@@ -45,6 +49,38 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
         }
         _ => Decision::Resume,
     }
+}
+
+/// Returns the cluster that has replaced this node's, if `decision` is a refusal because of one.
+pub(crate) fn successor(facts: &Facts<'_>, decision: &Decision) -> Option<Home> {
+    let cluster = decision.rival().filter(|_| matches!(decision, Decision::Refuse(_)))?;
+    // A folder that is only in the wrong place must serve again in the right one.
+    let own = &facts.own;
+    let is_successor = facts
+        .peers_of(Some(cluster))
+        .any(|peer| succeeds(peer, own) && own.member_at(peer.place()).is_some());
+    facts.home_in(cluster).filter(|_| is_successor && !plant::SUCCESSOR_FORGOTTEN.is_planted())
+}
+
+/// Keeps a node from serving that has met its `successor` in an earlier start. Silence may only be a restart of that cluster, so
+/// it takes an order to go on: a forced start here, or the removal of the data from all its members.
+fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
+    let is_emptied = |peer: &Report| peer.cluster.is_none() || peer.cluster == facts.own.cluster;
+    let mut remaining = successor.addresses.iter().filter(|it| !facts.peer_at(it).is_some_and(is_emptied));
+    let address = remaining.next().filter(|_| !facts.settings.is_forced)?.clone();
+    if facts.waited < SUCCESSOR_PATIENCE {
+        return Some(Decision::Wait(Wait::Listening));
+    }
+    Some(Decision::Refuse(Refusal::Superseded { cluster: successor.cluster, address }))
+}
+
+/// Returns whether `new` continues the cluster of `old` at the address of one of its members, with all its writes and more.
+fn has_overtaken(new: &Report, old: &Report) -> bool {
+    let is_descendant = new.source().is_some_and(|source| source.cluster == old.cluster);
+    is_descendant
+        && new.info.has_writes
+        && old.member_at(new.place()).is_some()
+        && new.compare(old) == Relation::Newer
 }
 
 /// Returns whether the node may start Raft. While no other member answers, there is no quorum to keep waiting.
@@ -110,7 +146,7 @@ fn lost_fork(facts: &Facts<'_>, mate: &Report) -> Option<String> {
     // No membership can be committed without the only voter, so that node cannot have missed one.
     let alone_since = facts.raft.and_then(|raft| raft.leads_alone_since);
     let has_missed_growth = alone_since.is_some_and(|since| since < mate_since);
-    let is_older = mate.info.is_apart && (facts.is_old_copy || own_since < mate_since);
+    let is_older = mate.info.is_apart && (own.info.is_old_copy || own_since < mate_since);
     (has_missed_growth || is_older || own.has_forked_from(mate)).then(|| {
         format!("this data is an older copy that has served apart from its cluster: {place} has changes that it lacks")
     })
@@ -132,7 +168,17 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     let own = &facts.own;
     let other = peer.cluster?;
     let refusal = || Refusal::Foreign { own: cluster, other, members: facts.numbers_of(peer.cluster) };
+    let superseded =
+        || Decision::Refuse(Refusal::Superseded { cluster: other, address: peer.place().to_owned() });
 
+    // Where one side has all writes, no quorum and no size counts. A member that serves speaks for one that catches up.
+    let speaker = facts.peers_of(peer.cluster).find(|it| it.info.serves && !peer.info.serves).unwrap_or(peer);
+    if has_overtaken(own, speaker) {
+        return None;
+    }
+    if has_overtaken(peer, own) && peer.info.serves && is_in_service(facts) {
+        return Some(superseded());
+    }
     if loses_to(facts, peer) {
         // A restored state is worth keeping, unless the other cluster began with it too.
         let has_writes = own.info.has_writes || own.source().is_some() && own.source() != peer.source();
@@ -160,8 +206,7 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     // Other members may be about to report that the cluster still serves.
     let has_heard_all =
         facts.waited >= PATIENCE || facts.peers_of(own.cluster).count() + 2 >= own.info.membership.len();
-    (is_superseded && has_heard_all && !is_in_service(facts))
-        .then(|| Decision::Refuse(Refusal::Superseded { cluster: other, address: peer.place().to_owned() }))
+    (is_superseded && has_heard_all && !is_in_service(facts)).then(superseded)
 }
 
 /// Ends this node's `cluster` in favour of the cluster of `peer`.
@@ -255,3 +300,5 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
 
 /// Time that a member waits at its start for another member of its cluster.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// Time that a superseded node waits for the members of its successor.
+const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(2);

@@ -2,6 +2,7 @@
 
 use rpc_core::runtime::Instant;
 
+use crate::consensus::history::{History, Relation};
 use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::Voter;
 use crate::storage::ancestry::{Predecessor, Source};
@@ -68,6 +69,25 @@ impl Report {
             calls_you: None,
             answered_at: Vec::new(),
             heard,
+        }
+    }
+
+    /// Returns how the node's state relates to that of `other`.
+    pub(super) fn compare(&self, other: &Self) -> Relation {
+        self.history().compare(&other.history())
+    }
+
+    fn history(&self) -> History {
+        let info = &self.info;
+        let log_end = info.last_entry.map_or(info.applied, |last| last.position.max(info.applied));
+        History {
+            cluster: self.cluster,
+            ancestry: info.ancestry.clone(),
+            has_writes: info.has_writes,
+            log_end: (!self.is_terse && !info.is_apart).then_some(log_end),
+            revision: info.revision,
+            // A cluster that serves applies its entries in a moment, and often has a tick in flight.
+            has_unapplied: self.is_terse || log_end > info.applied && !info.serves,
         }
     }
 

@@ -24,8 +24,7 @@ pub(super) fn are_mates(own: &Report, peer: &Report) -> bool {
 /// Returns whether the cluster of `peer` has begun with all that `own` has imported, and has a place for this node.
 pub(super) fn is_included(own: &Report, peer: &Report) -> bool {
     let (Some(mine), Some(other)) = (own.predecessor(), peer.predecessor()) else { return false };
-    let has_state = own.source() == peer.source() || mine.position() < other.position();
-    mine.cluster == other.cluster && !other.has_removed(mine.member) && has_state
+    mine.cluster == other.cluster && !other.has_removed(mine.member) && peer.compare(own).has_all()
 }
 
 /// Returns what keeps this node from serving.

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use rpc_core::runtime::Instant;
 
-use super::comparison::{Comparison, Newest};
+use super::comparison::Comparison;
 use super::facts::{RaftFacts, StartupSettings};
 use super::report::{Report, Reports, Via};
 use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
+use crate::consensus::history::Relation;
 use crate::consensus::introduction::{MemberInfo, NodeInfo};
 use crate::consensus::old_copy::LogPosition;
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
@@ -105,6 +106,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         own: own.clone(),
         transit: Some(&restored).filter(|_| own.info.is_restoring),
         rival: None,
+        successor: None,
         members: &members,
         is_joining: false,
         settings: &StartupSettings {
@@ -116,7 +118,6 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         waited: Duration::from_secs(10),
         is_searching: false,
         has_given_up: false,
-        is_old_copy: false,
         raft: own.cluster.map(|_| RaftFacts { was_led: own.info.serves, leads_alone_since: None }),
     };
     change(&mut facts);
@@ -215,12 +216,16 @@ fn strangers_and_leftovers_stop_no_healthy_cluster() {
 #[test]
 fn a_restored_cluster_outlasts_its_source_unless_it_is_one_node_beside_a_quorum() {
     let alone = empty(1, ALL).of(NEW, &[1]).restored_at(5);
-    assert!(leaves_with_writes(decision(&alone, &[old(2)])));
+    assert!(leaves_with_writes(decision(&alone, &[old(2).with(|info| info.revision = 6)])));
+    // A quorum without writes of its own has nothing to lose.
+    assert_eq!(decision(&alone, &[old(2)]), Decision::Resume);
+    let beside_newer = decision(&old(2), std::slice::from_ref(&alone));
+    assert!(matches!(beside_newer, Decision::Refuse(Refusal::Superseded { .. })));
     assert!(matches!(decision(&leftover(2), &[alone]), Decision::Refuse(Refusal::Superseded { .. })));
 
     let grown = empty(1, ALL).of(NEW, &[1, 4, 5]).restored_at(5);
     assert_eq!(decision(&grown, &[old(2), old(3)]), Decision::Resume);
-    assert!(leaves_with_writes(decision(&old(2), &[grown])));
+    assert!(leaves_with_writes(decision(&old(2).with(|info| info.revision = 6), &[grown])));
 }
 
 #[test]
@@ -452,10 +457,10 @@ fn forgotten_folders_of_etcd_replace_no_larger_store() {
     );
 }
 
-fn newest(own: &Report, other: Report) -> Option<Newest> {
+fn newest(own: &Report, other: Report) -> Option<Relation> {
     let mut compared = None;
     decision_with(own, &[other], |facts| compared = Comparison::of(facts, &decide(facts)));
-    compared.map(|it| it.newest)
+    compared.map(|it| it.relation)
 }
 
 #[test]
@@ -467,17 +472,17 @@ fn the_side_with_the_newest_writes_is_named() {
     });
     let forced = decision_with(&image, std::slice::from_ref(&survivor), |facts| facts.has_given_up = true);
     assert!(matches!(forced, Decision::Wait(Wait::Successor { .. })));
-    assert_eq!(newest(&image, survivor), Some(Newest::Other));
+    assert_eq!(newest(&image, survivor), Some(Relation::Older));
 
-    assert_eq!(newest(&just_restored(1, 6), just_restored(2, 5)), Some(Newest::Own));
-    assert_eq!(newest(&founded_alone(1), importer(2, 3, 80, ALL)), Some(Newest::Other));
-    assert_eq!(newest(&founded_alone(5), importer(2, 3, 80, ALL)), Some(Newest::Neither));
+    assert_eq!(newest(&just_restored(1, 6), just_restored(2, 5)), Some(Relation::Newer));
+    assert_eq!(newest(&founded_alone(1), importer(2, 3, 80, ALL)), Some(Relation::Older));
+    assert_eq!(newest(&founded_alone(5), importer(2, 3, 80, ALL)), Some(Relation::Diverged));
 
     let left_out = |revision| leftover(2).with(|info| info.revision = revision);
     let restored = || just_restored(1, 5).growing();
     let written = || restored().with(|info| info.has_writes = true);
-    assert_eq!(newest(&left_out(9), restored()), Some(Newest::Own));
-    assert_eq!(newest(&left_out(5), restored()), Some(Newest::Both));
-    assert_eq!(newest(&left_out(5), written()), Some(Newest::Other));
-    assert_eq!(newest(&left_out(9), written()), Some(Newest::Neither));
+    assert_eq!(newest(&left_out(9), restored()), Some(Relation::Newer));
+    assert_eq!(newest(&left_out(5), restored()), Some(Relation::Same));
+    assert_eq!(newest(&left_out(5), written()), Some(Relation::Older));
+    assert_eq!(newest(&left_out(9), written()), Some(Relation::Diverged));
 }

@@ -255,7 +255,7 @@ impl fmt::Display for Refusal {
             ),
             Self::Superseded { cluster, address } => write!(
                 f,
-                "this data belongs to a cluster that a restore has replaced: {address} serves the new cluster \
+                "this data belongs to a cluster that a restore has replaced: {address} has served the new cluster \
                  {cluster:032x}"
             ),
             Self::Replaced { id, successor } => write!(
