@@ -31,6 +31,10 @@ impl EtcdFiles {
         format!("{}-{}", self.revision, self.is_defragmented)
     }
 
+    pub(super) fn contents(&self) -> String {
+        format!("{}-{}", self.revision, self.keys.len())
+    }
+
     pub(super) fn source(&self) -> Source {
         Source { cluster: None, revision: self.revision, digest: self.keys.len() as u128 }
     }
@@ -50,7 +54,12 @@ impl EtcdFiles {
         let membership =
             self.members().membership_of(member_id(number)).expect("only voters have files of etcd");
         Import {
-            record: Record { version: self.version(), is_restored: self.is_restored, membership },
+            record: Record {
+                version: self.version(),
+                contents: Some(self.contents()),
+                is_restored: self.is_restored,
+                membership,
+            },
             key_count: self.keys.len() as u64,
             size: self.keys.iter().map(|key| key.len() as u64).sum(),
         }

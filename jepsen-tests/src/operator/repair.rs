@@ -178,7 +178,11 @@ async fn choose(operator: &mut Operator, number: u64, refusal: Refusal) -> Resul
         Refusal::Rival | Refusal::NewerAside(_) if operator.prefers_etcd => {
             operator.set_aside(number).await?
         }
-        Refusal::Rival | Refusal::UndatedRestore | Refusal::MemberDeleted => {
+        Refusal::Rival
+        | Refusal::UndatedRestore
+        | Refusal::MemberDeleted
+        | Refusal::ForeignMark
+        | Refusal::MarkedAside(_) => {
             operator.machines.note("operator", format!("keeps the data of {number}"));
             let volume = operator.machines.get(number).volume;
             volume.delete(MEMBER);

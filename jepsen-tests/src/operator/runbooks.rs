@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use kv_client::Outcome;
 use kv_client::api::MemberChange;
-use kv_server::folder::names::{MARK_RECORD, MEMBER, TAKEOVER_RECORD};
+use kv_server::folder::Volume;
+use kv_server::folder::names::{MARK, MARK_RECORD, MEMBER, TAKEOVER_RECORD};
 
 use super::acts::{self, start_each};
 use super::copies::stop_all;
@@ -18,10 +19,13 @@ use crate::plan::FaultKind;
 
 /// Runs one procedure twice.
 pub(super) async fn any(operator: &mut Operator) -> Result<(), String> {
-    let choice = operator.random.below(9);
+    let choice = operator.random.below(11);
     let snapshot = save_snapshot(operator).await?;
     run(operator, choice, &snapshot).await?;
     repair::until_healthy(operator).await?;
+    for number in 0..operator.count {
+        operator.machines.get(number).volume.defragment_etcd();
+    }
     clients::require_writes(operator).await?;
     run(operator, choice, &snapshot).await
 }
@@ -35,6 +39,8 @@ async fn run(operator: &mut Operator, choice: u64, snapshot: &EtcdFiles) -> Resu
         4 => restore(operator, snapshot).await,
         5 => update_beside_a_restore(operator, snapshot).await,
         6 | 7 => swaps::go_back(operator).await?,
+        8 => put_member_back(operator, snapshot).await?,
+        9 => fail_to_restore(operator).await?,
         _ => acts::lose_majority(operator).await,
     }
     Ok(())
@@ -117,6 +123,9 @@ async fn force(operator: &mut Operator) -> Result<(), String> {
     before.volume.set_trap(Trap::Off);
     operator.ledger.restore(source);
     operator.await_leader().await?;
+    if operator.random.below(2) == 0 {
+        restart_beside_former_members(operator, number, others).await?;
+    }
     for other in others {
         machines.wipe(*other);
         machines.start(*other, Settings::Joining);
@@ -125,6 +134,64 @@ async fn force(operator: &mut Operator) -> Result<(), String> {
 
     machines.note("operator", "leaves the flag in the unit".to_owned());
     boot_first(operator, number, Settings::Forced, others).await;
+    Ok(())
+}
+
+/// The lost members return one by one, meet the forced one, and keep starting while that restarts.
+async fn restart_beside_former_members(
+    operator: &Operator,
+    number: u64,
+    others: &[u64],
+) -> Result<(), String> {
+    let machines = &operator.machines;
+    machines.note("operator", "the lost members return".to_owned());
+    for other in others {
+        machines.start(*other, Settings::Usual);
+        operator.eventually("its refusal", PATIENCE, || async { machines.get(*other).notice }).await?;
+    }
+    machines.stop(number);
+    machines.clock().sleep(Duration::from_secs(8)).await;
+    machines.start(number, Settings::Forced);
+    Ok(())
+}
+
+/// Restores a snapshot, and then puts the former `member/` back on one member, which must refuse it.
+async fn put_member_back(operator: &mut Operator, snapshot: &EtcdFiles) -> Result<(), String> {
+    let machines = operator.machines.clone();
+    let number = operator.shuffled()[0];
+    stop_all(operator);
+    let saved = machines.get(number).volume.copy();
+    restore(operator, snapshot).await;
+    // A full disk may have kept the node from marking it.
+    if saved.size(MARK).is_none() {
+        return Ok(());
+    }
+    repair::until_healthy(operator).await?;
+
+    operator.does(FaultKind::Members, format!("puts the former member/ back on {number}"));
+    machines.stop(number);
+    machines.get(number).volume.put_member_of(&saved);
+    machines.start(number, Settings::Usual);
+    operator.eventually("its refusal", PATIENCE, || async { machines.get(number).refusal }).await.map(drop)
+}
+
+/// Pastes the recipe for a restore with a wrong file name everywhere, and corrects that after the nodes have started.
+async fn fail_to_restore(operator: &mut Operator) -> Result<(), String> {
+    let snapshot = operator.snapshot().await?;
+    operator.does(FaultKind::Members, "restores a file that does not exist".to_owned());
+    let members = operator.shuffled();
+    for number in &members {
+        operator.set_aside(*number).await?;
+        let announced = operator.command(*number, async |volume| volume.folder().announce_restore()).await;
+        announced.map_err(|error| format!("{error:?}"))?;
+    }
+    start_each(operator, &members, 500).await;
+    operator.machines.clock().sleep(Duration::from_secs(5)).await;
+
+    for number in &members {
+        operator.ledger.restore(operator.restore(*number, &snapshot).await?);
+    }
+    start_each(operator, &members, 500).await;
     Ok(())
 }
 

@@ -163,12 +163,10 @@ impl Operator {
         let clock = self.machines.clock();
         self.set_aside(number).await?;
         let volume = self.machines.get(number).volume;
-        let name = match volume.folder().check_source(&names::aside(1)) {
-            Err(FolderError::Refused(Refusal::OlderSource(newer))) => newer,
-            _ => names::aside(1),
-        };
+        let name = volume.newer_than(&names::aside(1)).await.unwrap_or_else(|| names::aside(1));
 
         let recover = async |volume: SimVolume| {
+            volume.folder().announce_restore()?;
             let disk = volume.folder().begin_restore()?;
             offline::recover(&clock, &volume.open(&name)?, &disk, &founder(number)).await?;
             volume.folder().finish_restore()?;

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use kv_server::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
 use kv_server::folder::{DataFolder, DiskSpace, Volume};
+use kv_server::offline;
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::disk::{Disk, Files};
+use raft_node::startup::History;
 use rpc_core::sim::World;
 
 use super::etcd::EtcdFiles;
@@ -128,6 +130,20 @@ impl SimVolume {
         let member = image.tree().clone().take(MEMBER);
         self.delete(MEMBER);
         self.tree().entries.extend(member);
+    }
+
+    /// Returns the folder that `kv-server recover` names if it refuses the set-aside folder `name`.
+    pub(super) async fn newer_than(&self, name: &str) -> Option<String> {
+        let state = self.folder().state().ok()?;
+        let mut later = Vec::new();
+        for other in state.served_after(name) {
+            later.push((other, self.history(other).await));
+        }
+        DataFolder::newer_than(self.history(name).await.as_ref(), later).map(str::to_owned)
+    }
+
+    async fn history(&self, folder: &str) -> Option<History> {
+        offline::history(&self.world.observer(), &self.copy().open(folder).ok()?).await.ok()
     }
 
     /// Returns all paths, and what a start would see.
@@ -282,6 +298,10 @@ impl Volume for SimVolume {
 
     fn etcd_version(&self) -> Option<String> {
         Some(self.etcd()?.version())
+    }
+
+    fn etcd_contents(&self) -> Option<String> {
+        Some(self.etcd()?.contents())
     }
 
     fn is_etcd_restored(&self) -> bool {

@@ -14,6 +14,7 @@ mod oracle;
 mod regressions;
 mod resize;
 mod run;
+mod search;
 mod simulated_register;
 mod source;
 mod switch;

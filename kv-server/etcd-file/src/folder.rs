@@ -27,7 +27,7 @@ pub use self::member::Member;
 use self::members::Roster;
 pub use self::replay::CorruptAlarm;
 use crate::reader::invalid;
-use crate::{META, Reader};
+use crate::{KEY, META, Reader};
 
 /// Folder whose log has all that its database lacks.
 #[derive(Debug)]
@@ -116,6 +116,22 @@ impl Folder {
 pub fn version(database: &Path) -> io::Result<String> {
     let [transaction, root, size] = Reader::open(File::open(database)?)?.database.version();
     Ok(format!("{transaction}-{root}-{size}"))
+}
+
+/// Returns a text that is the same for files with the same keys and the same end of the log, however they are laid out. It reads
+/// all of them.
+///
+/// # Errors
+/// As [`Folder::open`].
+#[doc(hidden)]
+pub fn contents(database: &Path, wal: &Path) -> io::Result<String> {
+    let Folder { mut reader, cluster, member, term, index, .. } = Folder::open(database, wal)?;
+    let mut digest = 0;
+    reader.database.each(KEY, &mut |key, value| {
+        digest = crc32c::crc32c_append(crc32c::crc32c_append(digest, key), value);
+        Ok(())
+    })?;
+    Ok(format!("{cluster:x}-{member:x}-{term}-{index}-{digest:08x}"))
 }
 
 /// Returns whether the log in the folder `wal` is as `etcdutl snapshot restore` leaves it.

@@ -16,6 +16,7 @@ mod mark;
 pub mod names;
 pub mod real;
 mod records;
+mod seal;
 mod start;
 mod state;
 #[cfg(test)]

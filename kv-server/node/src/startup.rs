@@ -53,9 +53,7 @@ pub enum AfterDamage {
     Keep,
     /// An order gives it up, but the other members do not serve without it, for this reason.
     Needed(String),
-    /// The data goes aside, and the node starts empty.
-    Rebuild,
-    /// A script has meant to delete the data. The process ends, and the next one sets it aside.
+    /// An order gives it up. The process ends, and the next one sets it aside.
     End(End),
 }
 
@@ -108,8 +106,8 @@ impl StartupConfig {
             return AfterDamage::Keep;
         }
         match self.check_quorum_of_others().await {
-            Ok(()) if self.rebuild => AfterDamage::Rebuild,
-            Ok(()) => AfterDamage::End(self.wipe("the data is damaged")),
+            Ok(()) if self.rebuild => AfterDamage::End(self.wipe("--rebuild gives up the damaged data")),
+            Ok(()) => AfterDamage::End(self.wipe("member/ was deleted, and the data is damaged")),
             Err(refusal) if self.rebuild => AfterDamage::Needed(refusal),
             Err(_) => AfterDamage::Keep,
         }
@@ -121,9 +119,9 @@ impl StartupConfig {
         contact.client.get("rebuild").await.map(drop).map_err(|refusal| refusal.to_string())
     }
 
-    /// Lets the next start set the data aside, after `member/` was deleted.
+    /// Lets the next start set the data aside.
     fn wipe(&self, cause: &str) -> End {
-        self.surroundings.tell(&format!("member/ was deleted, and {cause}, so the node starts empty"));
+        self.surroundings.tell(&format!("{cause}, so the node starts empty"));
         match self.folder.begin_wipe() {
             Ok(()) => End::Restart,
             Err(error) => End::Failed(error.to_string()),
@@ -166,7 +164,7 @@ impl StartupConfig {
             && !self.folder.has_intact_mark()
             && matches!(decision, Decision::Refuse(Refusal::Superseded { .. } | Refusal::Foreign { .. }))
         {
-            return self.wipe("another cluster has replaced this node's");
+            return self.wipe("member/ was deleted, and another cluster has replaced this node's");
         }
         notice::of(self, server, &decision).map_or(End::Restart, End::Refused)
     }
@@ -195,7 +193,7 @@ impl StartupConfig {
             if let Some(notice) = &current {
                 let lasted = self.runtime.now() - since;
                 if self.standing.is_cleaned_up && matches!(notice.advice, Advice::TakeBack(_)) {
-                    return self.wipe("the cluster has removed this node");
+                    return self.wipe("member/ was deleted, and the cluster has removed this node");
                 }
                 if self.ends_if_lost() && matches!(notice.advice, Advice::Replace { .. }) {
                     if lasted >= LOST_TIME {

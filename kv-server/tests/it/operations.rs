@@ -448,10 +448,10 @@ async fn a_damaged_node_is_rebuilt_by_one_command_unless_its_data_may_be_needed(
     };
     nodes[1] = rebuild(2).spawn().unwrap();
     let mut said = lines(nodes[1].stderr.take());
-    client.line_with(&mut said, "the damaged data is now in").await;
+    client.line_with(&mut said, "former data is now in set-aside-1").await;
     client.line_with(&mut said, "this member is rebuilt: it votes as node").await;
     assert_eq!(client.get(port + 1, "k").await, Some(bytes("v")));
-    assert!(folder.path().join("node2.damaged").exists());
+    assert!(folder.path().join("node2/set-aside-1/files/identity").exists());
 
     // Two of three nodes are damaged: the remaining data may be needed.
     for id in [0, 2] {
@@ -463,7 +463,7 @@ async fn a_damaged_node_is_rebuilt_by_one_command_unless_its_data_may_be_needed(
     let (code, said) = client.failure(command).await;
     assert!(code == 1 && said.contains("not rebuilt: the other members do not serve"), "{code}: {said}");
     assert!(folder.path().join("node1/files/identity").exists());
-    assert!(!folder.path().join("node1.damaged").exists());
+    assert!(!folder.path().join("node1/set-aside-1").exists());
 }
 
 #[tokio::test]

@@ -65,7 +65,7 @@ fn best(site: &Site) -> u64 {
 async fn answer_refusal(site: &mut Site, number: u64, refusal: Refusal) -> Result<(), String> {
     site.machines.note("operator", format!("answers {refusal:?} at {number}"));
     match refusal {
-        Refusal::NewerAside(name) => site.recover(number, name).await,
+        Refusal::NewerAside(name) | Refusal::MarkedAside(name) => site.recover(number, name).await,
         Refusal::Rival | Refusal::UndatedRestore | Refusal::MemberDeleted | Refusal::ForeignMark => {
             site.machines.get(number).volume.delete(MARK_RECORD);
             site.change_folder(Act::DeleteMember, number).await

@@ -1,7 +1,7 @@
 //! `run --rebuild`: rebuilds the damaged third member of a cluster from the other two.
 //!
-//! The damaged folder may hold data that the others lack. At every moment it must exist completely, either at
-//! its place or set aside.
+//! The damaged folder may hold data that the others lack. At every moment it must exist: at its place, set aside, or
+//! on its way there.
 
 use std::fs;
 use std::io;
@@ -20,9 +20,9 @@ use super::super::rig::{RigError, broken};
 use super::bench::{Bench, Cut, Effort, PATIENCE, PAUSE};
 use super::{FolderState, Scene, Trouble};
 
-/// Folder of the member, and prefix of the folders to which damaged data is moved.
+/// Folder of the member, and prefix of those in it to which damaged data is moved.
 const DATA: &str = "data";
-const ASIDE: &str = "data.damaged";
+const ASIDE: &str = "set-aside";
 const IDENTITY: &str = "files/identity";
 const KEY: &str = "rebuilt";
 
@@ -105,7 +105,7 @@ impl Scene for Rebuilding {
         self.old = third_voter(bench).await?;
         let (count, mut image) = (self.count, self.image.clone());
         self.damaged = bench.with_files(&mut image, |mount| {
-            for entry in fs::read_dir(mount)? {
+            for entry in fs::read_dir(mount.join(DATA))? {
                 let entry = entry?;
                 if entry.file_name().to_string_lossy().starts_with(ASIDE) {
                     fs::remove_dir_all(entry.path())?;
@@ -165,11 +165,14 @@ impl Scene for Rebuilding {
 /// Returns the folders that contain the damaged file.
 fn holders(mount: &Path, damaged: &[u8]) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(mount)? {
+    let is_holder = |folder: &Path| fs::read(folder.join(IDENTITY)).is_ok_and(|content| content == damaged);
+    if is_holder(&mount.join(DATA)) {
+        found.push(DATA.to_owned());
+    }
+    for entry in fs::read_dir(mount.join(DATA))? {
         let entry = entry?;
-        match fs::read(entry.path().join(IDENTITY)) {
-            Ok(content) if content == damaged => found.push(entry.file_name().to_string_lossy().into_owned()),
-            _ => {}
+        if is_holder(&entry.path()) {
+            found.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
     Ok(found)

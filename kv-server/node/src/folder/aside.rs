@@ -9,7 +9,7 @@ use super::names::{
     self, AWAITS_RESTORE, BALLAST, LOCK, MARK_RECORD, MEMBER, MOVING, TAKEOVER_RECORD, UNASKED, UNFINISHED,
     inside,
 };
-use super::records::Forcing;
+use super::records::{Forcing, Takeover};
 use super::volume::Volume;
 
 /// Party that sets data aside. Only an operator gives it up by that.
@@ -76,10 +76,13 @@ pub(super) fn discard(volume: &dyn Volume) -> io::Result<()> {
 pub(super) fn movable(volume: &dyn Volume) -> io::Result<Vec<String>> {
     // A forced start replaces only the storage.
     let is_forced = matches!(Forcing::read(volume)?, Forcing::Begun(_));
+    let is_imported = Takeover::read(volume)?.record().is_some();
     let mut found = volume.list("")?;
     found.retain(|name| match name.as_str() {
         MEMBER => !is_forced && volume.size(TAKEOVER_RECORD).is_none(),
-        MARK_RECORD | AWAITS_RESTORE => !is_forced,
+        // Imported files stay, and stand for the copy that the node gets from its cluster.
+        MARK_RECORD => !is_forced && !is_imported,
+        AWAITS_RESTORE => !is_forced,
         name => name == UNFINISHED || names::is_storage(name),
     });
     Ok(found)

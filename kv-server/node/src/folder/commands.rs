@@ -1,11 +1,13 @@
 //! Steps of the commands for a stopped node: `set-aside`, `restore`, `recover` and `hand-back`.
 
 use raft_node::disk::Disk;
+use raft_node::startup::History;
 
 use super::DataFolder;
 use super::aside::{self, By};
 use super::decision::{Refusal, takes_over};
 use super::error::FolderError;
+use super::mark::Marking;
 use super::names::{self, AWAITS_RESTORE, MOVING, UNFINISHED};
 use super::records::{Forcing, Takeover};
 use super::state::{EtcdFiles, FolderState};
@@ -62,6 +64,10 @@ impl DataFolder {
         if aside::movable(volume)?.is_empty() && !state.is_moving {
             return Ok(SetAside { name: None, keeps_etcd });
         }
+        if !keeps_etcd {
+            // The data that it guards is given up, and version 0.1.2 restores into no folder that has this file.
+            self.set_fence(false)?;
+        }
         Ok(SetAside { name: Some(aside::set_aside(volume, By::Operator)?), keeps_etcd })
     }
 
@@ -77,21 +83,33 @@ impl DataFolder {
             return Ok(());
         }
         let has_data = has(MOVING) || !aside::movable(&*self.volume)?.is_empty();
-        Err(Refusal::Occupied { has_data }.into())
+        let names = found.into_iter().filter(|name| !names::is_bystander(name)).collect();
+        Err(Refusal::Occupied { has_data, names }.into())
     }
 
-    /// Checks that the set-aside folder `name` is the one to recover into this folder.
+    /// Returns the first of the folders that have [served after](FolderState::served_after) `source`, and may have writes that it
+    /// lacks. A history is `None` if it cannot be read.
+    pub fn newer_than<'a>(
+        source: Option<&History>,
+        later: impl IntoIterator<Item = (&'a str, Option<History>)>,
+    ) -> Option<&'a str> {
+        let is_included = |other: Option<&History>| {
+            plant::OLD_ASIDE_RECOVERED.is_planted()
+                || other.is_some_and(History::is_mere_snapshot)
+                || source.zip(other).is_some_and(|(own, other)| own.compare(other).has_all())
+        };
+        later.into_iter().find(|(_, history)| !is_included(history.as_ref())).map(|(name, _)| name)
+    }
+
+    /// Records that data was set aside for a restore or a recovery. If that fails, the node does not start empty.
     ///
     /// # Errors
-    /// Fails if a later one has served, or as [`DataFolder::check_vacant`].
-    pub fn check_source(&self, name: &str) -> Result<(), FolderError> {
-        self.check_vacant()?;
-        match self.state()?.newer_than(name) {
-            Some(newer) if !plant::OLD_ASIDE_RECOVERED.is_planted() => {
-                Err(Refusal::OlderSource(newer.to_owned()).into())
-            }
-            _ => Ok(()),
-        }
+    /// Fails if the disk fails.
+    pub fn announce_restore(&self) -> Result<(), FolderError> {
+        let is_emptied =
+            |state: FolderState| !state.own.has_keys() && state.asides.iter().any(|it| it.data.has_keys());
+        // The restore reports a folder that cannot be read.
+        if self.state().is_ok_and(is_emptied) { self.await_restore() } else { Ok(()) }
     }
 
     /// Creates a storage for a restore or a recovery. No node opens it before [`DataFolder::finish_restore`].
@@ -115,6 +133,7 @@ impl DataFolder {
     /// Fails if the disk fails.
     pub fn finish_restore(&self) -> Result<(), FolderError> {
         self.set_fence(true)?;
+        self.volume.remove(AWAITS_RESTORE)?;
         Ok(self.volume.remove(UNFINISHED)?)
     }
 
@@ -168,6 +187,7 @@ fn keeps_etcd(state: &FolderState) -> bool {
         None => false,
         // An interrupted command has made the choice, and half a storage is no ground for another one.
         Some(_) if state.is_moving => matches!(state.takeover, Takeover::Chosen),
+        Some(_) if state.mark == Marking::Foreign => false,
         // These files belong to the node's data, unless it has given its import up and received nothing.
         Some(EtcdFiles::Imported) => !state.own.has_keys() && !state.has_served_aside_last(),
         Some(etcd) => takes_over(state, etcd) != Ok(false),

@@ -61,6 +61,8 @@ pub(super) enum Repair {
 pub enum Refusal {
     /// The folder has only data of etcd, which this command does not read, or which is not in its `member/`.
     OnlyEtcd,
+    /// The folder has no data, and this subfolder has that of etcd.
+    EtcdBelow(String),
     /// `member/` has a restore, but the node does not run as `etcd`.
     NeedsImport,
     /// The node and `member/` may each have writes that the other lacks.
@@ -71,6 +73,8 @@ pub enum Refusal {
     NewerAside(String),
     /// `member/` has the mark of another data folder, or of an earlier time.
     ForeignMark,
+    /// `member/` stands for the data in this set-aside folder.
+    MarkedAside(String),
     /// `member/` was deleted, and an empty node would bootstrap an empty cluster.
     MemberDeleted,
     /// The disk is too full for the step.
@@ -86,6 +90,8 @@ pub enum Refusal {
     Occupied {
         /// Setting the data aside makes room.
         has_data: bool,
+        /// Names that are in the way.
+        names: Vec<String>,
     },
     /// A recovery would replace the newer data in this set-aside folder.
     OlderSource(String),
@@ -136,27 +142,28 @@ pub(super) fn repair(state: &FolderState) -> Option<Repair> {
 
 /// Decides what happens to a folder that needs no [`repair`].
 pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusal> {
-    match state.etcd {
-        Some(etcd) if takes_over(state, etcd)? => {
+    if state.mark == Marking::Foreign {
+        let marked = state.asides.iter().rfind(|aside| aside.is_marked && aside.data.has_keys());
+        return Err(marked.map_or(Refusal::ForeignMark, |aside| Refusal::MarkedAside(aside.name.clone())));
+    }
+    match (state.etcd, state.misplaced_etcd.as_deref()) {
+        (Some(etcd), _) if takes_over(state, etcd)? => {
             return match (orders.is_etcd, &state.own) {
                 (true, _) => Ok(Step::TakeOver),
                 (false, Data::Missing | Data::Unfinished) => Err(Refusal::OnlyEtcd),
                 (false, _) => Err(Refusal::NeedsImport),
             };
         }
-        None if state.is_near_etcd => return Err(Refusal::OnlyEtcd),
+        (None, Some("")) => return Err(Refusal::OnlyEtcd),
+        (None, Some(name)) => return Err(Refusal::EtcdBelow(name.to_owned())),
         _ => {}
     }
 
-    match state.mark {
-        Marking::Foreign => return Err(Refusal::ForeignMark),
-        Marking::Deleted { .. } if !is_cleaned_up(state, orders) => {
-            if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
-                return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
-            }
-            return Err(Refusal::MemberDeleted);
+    if matches!(state.mark, Marking::Deleted { .. }) && !is_cleaned_up(state, orders) {
+        if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
+            return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
         }
-        _ => {}
+        return Err(Refusal::MemberDeleted);
     }
 
     Ok(match state.own.glance().and_then(|own| own.departure.as_ref()) {

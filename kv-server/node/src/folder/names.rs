@@ -47,7 +47,9 @@ pub(super) fn is_bystander(name: &str) -> bool {
         [MARK_RECORD, TAKEOVER_RECORD, FORCE_RECORD, FENCE, PLAIN_PEERS, UNFINISHED, AWAITS_RESTORE];
     let is_leftover =
         name.split_once('.').is_some_and(|(stem, end)| end == TEMPORARY && records.contains(&stem));
-    kept.contains(&name) || is_leftover || aside_number(name).is_some()
+    // Releases before format level 10 moved damaged data there.
+    let is_damaged = name == "damaged" || name.starts_with("damaged-");
+    kept.contains(&name) || is_damaged || is_leftover || aside_number(name).is_some()
 }
 
 /// Returns the path of `name` in `folder`, which is empty for the data folder itself.

@@ -1,7 +1,5 @@
 //! A data folder on a real file system.
 
-pub mod damaged;
-
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -100,6 +98,10 @@ impl Volume for Directory {
 
     fn etcd_version(&self) -> Option<String> {
         kv_etcd_file::folder::version(&self.path.join(DATABASE)).ok()
+    }
+
+    fn etcd_contents(&self) -> Option<String> {
+        kv_etcd_file::folder::contents(&self.path.join(DATABASE), &self.wal).ok()
     }
 
     fn is_etcd_restored(&self) -> bool {

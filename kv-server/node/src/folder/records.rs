@@ -4,14 +4,15 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
-use super::names::{FORCE_RECORD, IMPORT_TAG, MEMBER, TAKEOVER_RECORD};
+use super::names::{self, FORCE_RECORD, IMPORT_TAG, MARK, MEMBER, TAKEOVER_RECORD};
+use super::seal;
 use super::volume::Volume;
 
 /// Content of [`TAKEOVER_RECORD`].
 #[derive(Clone, Debug)]
 pub(super) enum Takeover {
     Absent,
-    /// The file is empty: etcd's files were chosen over the data that is set aside, and their import is not complete.
+    /// etcd's files were chosen over the data that is set aside, and their import is not complete.
     Chosen,
     Imported(Record),
 }
@@ -19,8 +20,11 @@ pub(super) enum Takeover {
 /// Files of etcd that a node has imported, as JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Record {
-    /// [`Volume::etcd_version`] of the database.
+    /// [`Volume::etcd_version`] of the database. While that stays the same, a start need not read the contents.
     pub version: String,
+    /// [`Volume::etcd_contents`]. Releases before format level 10 did not record them.
+    #[serde(default)]
+    pub contents: Option<String>,
     /// `etcdutl` has made the folder. The same backup gives the same files again, so these have an [`IMPORT_TAG`].
     pub is_restored: bool,
     /// This node among the members of etcd.
@@ -39,26 +43,53 @@ pub struct EtcdMembership {
     pub other_urls: Vec<Vec<String>>,
 }
 
+/// A [`Record`] in its file. Earlier releases accept a further field, but no further line.
+#[derive(Serialize, Deserialize)]
+struct SealedRecord {
+    #[serde(flatten)]
+    record: Record,
+    crc32c: Option<u32>,
+}
+
+impl Record {
+    fn checksum(&self) -> Option<u32> {
+        Some(crc32c::crc32c(&serde_json::to_vec(self).ok()?))
+    }
+}
+
+const CHOSEN: &str = "chosen\n";
+
 impl Takeover {
     pub(super) fn read(volume: &dyn Volume) -> io::Result<Self> {
-        let damaged =
-            |_| io::Error::other(format!("{TAKEOVER_RECORD} is damaged: remove it, and move {MEMBER}/ away"));
-        match volume.read(TAKEOVER_RECORD)?.as_deref() {
-            None => Ok(Self::Absent),
-            Some("") => Ok(Self::Chosen),
-            Some(text) => serde_json::from_str(text).map(Self::Imported).map_err(damaged),
+        // Earlier releases wrote an empty file for a choice. Damage leaves one too, so the operator is asked again.
+        let Some(text) = volume.read(TAKEOVER_RECORD)?.filter(|text| !text.is_empty()) else {
+            return Ok(Self::Absent);
+        };
+        match serde_json::from_str(&text) {
+            Ok(SealedRecord { record, crc32c }) if crc32c.is_none() || crc32c == record.checksum() => {
+                Ok(Self::Imported(record))
+            }
+            _ if text == seal::close(CHOSEN) => Ok(Self::Chosen),
+            _ => Err(io::Error::other(format!(
+                "{TAKEOVER_RECORD} is damaged: remove it, and move {MEMBER}/ away"
+            ))),
         }
     }
 
     pub(super) fn write(&self, volume: &dyn Volume) -> io::Result<()> {
         match self {
             Self::Absent => volume.remove(TAKEOVER_RECORD),
-            Self::Chosen => volume.write(TAKEOVER_RECORD, ""),
+            Self::Chosen => {
+                // From now on, `member/` stands for its own contents.
+                volume.remove(MARK)?;
+                volume.write(TAKEOVER_RECORD, &seal::close(CHOSEN))
+            }
             Self::Imported(record) => {
                 if record.is_restored {
                     volume.write(IMPORT_TAG, "kv-server has imported this folder.\n")?;
                 }
-                volume.write(TAKEOVER_RECORD, &(serde_json::to_string_pretty(record)? + "\n"))
+                let sealed = SealedRecord { record: record.clone(), crc32c: record.checksum() };
+                volume.write(TAKEOVER_RECORD, &(serde_json::to_string_pretty(&sealed)? + "\n"))
             }
         }
     }
@@ -84,19 +115,26 @@ pub(super) enum Forcing {
 impl Forcing {
     pub(super) fn read(volume: &dyn Volume) -> io::Result<Self> {
         let Some(text) = volume.read(FORCE_RECORD)? else { return Ok(Self::Absent) };
-        Ok(match text.trim_end() {
-            "done" => Self::Spent,
-            // Level 8 wrote `due` and `recovered`, without a folder.
-            text => Self::Begun(text.strip_prefix("begun ").map(str::to_owned)),
-        })
+        let text = seal::open(&text).unwrap_or_default().trim_end();
+        match (text, text.strip_prefix("begun ")) {
+            ("done", _) => Ok(Self::Spent),
+            // Level 8 wrote these, without a folder.
+            ("due" | "recovered", _) => Ok(Self::Begun(None)),
+            (_, Some(name)) if names::aside_number(name).is_some() => Ok(Self::Begun(Some(name.to_owned()))),
+            _ => Err(io::Error::other(format!(
+                "{FORCE_RECORD} is damaged: remove it, and start without --force-new-cluster unless you want a new cluster"
+            ))),
+        }
     }
 
     pub(super) fn write(&self, volume: &dyn Volume) -> io::Result<()> {
         match self {
             Self::Absent => volume.remove(FORCE_RECORD),
-            Self::Begun(former) => {
-                volume.write(FORCE_RECORD, &format!("begun {}\n", former.as_deref().unwrap_or_default()))
-            }
+            Self::Begun(former) => volume.write(
+                FORCE_RECORD,
+                &seal::close(&format!("begun {}\n", former.as_deref().unwrap_or_default())),
+            ),
+            // Earlier releases need exactly this text, and any damage to it shows without a checksum.
             Self::Spent => volume.write(FORCE_RECORD, "done\n"),
         }
     }

@@ -12,7 +12,7 @@ use super::decision::{self, Force, Orders, Refusal, Repair, Standing, Step};
 use super::error::FolderError;
 use super::names::{FENCE, MEMBER, UNFINISHED};
 use super::records::{EtcdMembership, Forcing, Record, Takeover};
-use super::state::{Data, EtcdFiles, FolderState, has_etcd};
+use super::state::{Data, EtcdFiles, FolderState, has_etcd, is_imported};
 use super::{DataFolder, mark};
 use crate::{offline, plant};
 
@@ -178,6 +178,13 @@ impl DataFolder {
             );
         }
 
+        if let (Step::Open, Some(EtcdFiles::Imported), Some(record)) =
+            (&step, state.etcd, state.takeover.record())
+            && let Err(error) = self.update_record(record)
+        {
+            tracing::debug!(?error, "the record of the import stays as it is");
+        }
+
         match &step {
             Step::Open | Step::TakeOver => {}
             Step::SetAside(cause) => {
@@ -234,13 +241,28 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Renews the mark in `member/`, unless that has etcd's files. A node serves without it too, as it must on a full disk.
+    /// Brings the record of an import up to date, so that later starts need not read etcd's files.
+    fn update_record(&self, record: &Record) -> Result<(), FolderError> {
+        let volume = &*self.volume;
+        let is_outdated = |version: &String| *version != record.version || record.contents.is_none();
+        let Some(version) = volume.etcd_version().filter(is_outdated) else { return Ok(()) };
+        let _lock = volume.lock()?;
+        let contents = record.contents.clone().or_else(|| volume.etcd_contents());
+        Ok(Takeover::Imported(Record { version, contents, ..record.clone() }).write(volume)?)
+    }
+
+    /// Renews the mark in `member/`, unless a script has changed that. A node serves without it too, as it must on a full disk.
     pub fn mark(&self, runtime: &Runtime) {
         let volume = &*self.volume;
-        if has_etcd(volume, MEMBER) || matches!(Takeover::read(volume), Ok(Takeover::Imported(_))) {
-            return;
-        }
-        if let Err(error) = mark::renew(runtime, volume) {
+        let renewed =
+            Takeover::read(volume).and_then(|takeover| match (has_etcd(volume, MEMBER), takeover.record()) {
+                (false, None) => mark::renew(runtime, volume, None),
+                (true, Some(record)) if is_imported(volume, record) => {
+                    mark::renew(runtime, volume, Some(record))
+                }
+                _ => Ok(()),
+            });
+        if let Err(error) = renewed {
             tracing::warn!(%error, "member/ was not marked, so a change of that folder may go unnoticed");
         }
     }

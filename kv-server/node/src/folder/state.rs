@@ -8,7 +8,7 @@ use super::mark::{self, Marking};
 use super::names::{
     self, AWAITS_RESTORE, IMPORT_TAG, MARK_RECORD, MEMBER, MOVING, UNASKED, UNFINISHED, inside,
 };
-use super::records::{Forcing, Takeover};
+use super::records::{Forcing, Record, Takeover};
 use super::volume::Volume;
 
 /// Contents of a data folder at one moment.
@@ -20,8 +20,8 @@ pub struct FolderState {
     /// Data is on its way into a set-aside folder, so `own` may be a part of it.
     pub(super) is_moving: bool,
     pub(super) etcd: Option<EtcdFiles>,
-    /// There is no storage, and the folder is etcd's `member/` itself, or lies around a data folder of etcd.
-    pub(super) is_near_etcd: bool,
+    /// There is no storage, and this subfolder is a data folder of etcd. The empty name means that the folder is etcd's `member/`.
+    pub(super) misplaced_etcd: Option<String>,
     pub(super) mark: Marking,
     pub(super) takeover: Takeover,
     pub(super) forcing: Forcing,
@@ -48,6 +48,8 @@ pub(super) struct Aside {
     pub(super) data: Data,
     /// The node has set it aside, and not an operator.
     pub(super) is_unasked: bool,
+    /// The mark in `member/` stands for it.
+    pub(super) is_marked: bool,
 }
 
 /// Data of etcd in `member/`.
@@ -67,9 +69,13 @@ impl FolderState {
         let has = |name: &str| names.iter().any(|it| it == name);
         let own = Data::read(volume, "");
         let takeover = Takeover::read(volume)?;
-        let etcd = has_etcd(volume, MEMBER).then(|| EtcdFiles::read(volume, &takeover, has(MARK_RECORD)));
-        // There is no mark among the files of etcd, which may belong to another user.
-        let has_mark = etcd.is_none() && takeover.record().is_none();
+        let has_files = has_etcd(volume, MEMBER);
+        let mark = match if has_files { mark::look_among_etcd(volume)? } else { mark::look(volume)? } {
+            // The record of the takeover already shows that etcd's files are gone.
+            Marking::Deleted { .. } if takeover.record().is_some() => Marking::Absent,
+            mark => mark,
+        };
+        let etcd = has_files.then(|| EtcdFiles::read(volume, &takeover, mark));
 
         let mut numbers: Vec<u32> = names.iter().filter_map(|name| names::aside_number(name)).collect();
         numbers.sort_unstable();
@@ -77,15 +83,18 @@ impl FolderState {
 
         let mut subfolders =
             names.iter().filter(|name| names::aside_number(name).is_none() && *name != MOVING);
-        let is_near_etcd = matches!(own, Data::Missing)
-            && (has_etcd(volume, "") || subfolders.any(|name| has_etcd(volume, &inside(name, MEMBER))));
+        let misplaced_etcd = match own {
+            Data::Missing if has_etcd(volume, "") => Some(String::new()),
+            Data::Missing => subfolders.find(|name| has_etcd(volume, &inside(name, MEMBER))).cloned(),
+            _ => None,
+        };
         Ok(Self {
             own,
             asides,
             is_moving: has(MOVING),
             etcd,
-            is_near_etcd,
-            mark: if has_mark { mark::look(volume)? } else { Marking::Absent },
+            misplaced_etcd,
+            mark,
             takeover,
             forcing: Forcing::read(volume)?,
             awaits_restore: has(AWAITS_RESTORE),
@@ -94,17 +103,21 @@ impl FolderState {
 
     /// Returns whether the folder has data of etcd, and none of a node.
     pub fn has_only_etcd(&self) -> bool {
-        matches!(self.own, Data::Missing) && (self.etcd.is_some() || self.is_near_etcd)
+        matches!(self.own, Data::Missing) && (self.etcd.is_some() || self.misplaced_etcd.is_some())
     }
 
-    /// Returns the newest data that has served after that in the set-aside folder `name`. The empty path is the node's own.
-    pub fn newer_than(&self, name: &str) -> Option<&str> {
-        let position = self.asides.iter().position(|aside| aside.name == name)?;
-        if self.own.has_served() {
-            return Some("");
-        }
-        let newer = self.asides[position + 1..].iter().rfind(|aside| aside.data.has_served());
-        newer.map(|aside| aside.name.as_str())
+    /// Returns the data that has served after that in the set-aside folder `name`, newest first. The empty path is the node's own.
+    pub fn served_after(&self, name: &str) -> Vec<&str> {
+        let Some(position) = self.asides.iter().position(|aside| aside.name == name) else {
+            return Vec::new();
+        };
+        let later = self.asides[position + 1..].iter().rev().filter(|aside| aside.data.has_served());
+        self.own
+            .has_served()
+            .then_some("")
+            .into_iter()
+            .chain(later.map(|aside| aside.name.as_str()))
+            .collect()
     }
 
     /// Returns the newest set-aside folder that may have writes of clients.
@@ -162,20 +175,23 @@ impl Data {
 impl Aside {
     fn read(volume: &dyn Volume, name: String) -> Self {
         let is_unasked = volume.size(&inside(&name, UNASKED)).is_some();
-        Self { data: Data::read(volume, &name), is_unasked, name }
+        Self { data: Data::read(volume, &name), is_unasked, is_marked: mark::names(volume, &name), name }
     }
 }
 
 impl EtcdFiles {
-    fn read(volume: &dyn Volume, takeover: &Takeover, was_marked: bool) -> Self {
-        if let Some(record) = takeover.record() {
-            let lacks_tag = record.is_restored && volume.size(IMPORT_TAG).is_none();
-            if volume.etcd_version().is_none_or(|version| version == record.version && !lacks_tag) {
-                return Self::Imported;
-            }
+    fn read(volume: &dyn Volume, takeover: &Takeover, mark: Marking) -> Self {
+        if takeover.record().is_some_and(|record| is_imported(volume, record)) {
+            return Self::Imported;
         }
         let is_restored = volume.is_etcd_restored();
-        if was_marked || !matches!(takeover, Takeover::Absent) {
+        let is_compared =
+            mark == Marking::Intact && takeover.record().is_some_and(|it| it.contents.is_some());
+        if is_restored && volume.size(IMPORT_TAG).is_some() && !is_compared {
+            // This restore was imported once, and nothing shows that another one has overwritten it.
+            return Self::Unrecorded { is_restored, looks_newer: true };
+        }
+        if volume.size(MARK_RECORD).is_some() || !matches!(takeover, Takeover::Absent) {
             return Self::Arrived { is_restored };
         }
         let looks_newer = volume.modified(MEMBER) > volume.modified(&inside(names::FILES, "identity"));
@@ -185,6 +201,15 @@ impl EtcdFiles {
     pub(super) fn is_restored(self) -> bool {
         matches!(self, Self::Arrived { is_restored: true } | Self::Unrecorded { is_restored: true, .. })
     }
+}
+
+/// Returns whether the files of etcd are those of `record`, and were not restored again.
+pub(super) fn is_imported(volume: &dyn Volume, record: &Record) -> bool {
+    let Some(version) = volume.etcd_version() else { return true };
+    let lacks_tag = record.is_restored && volume.size(IMPORT_TAG).is_none();
+    !lacks_tag
+        && (version == record.version
+            || record.contents.is_some() && volume.etcd_contents() == record.contents)
 }
 
 /// Returns whether `member` is a folder with data of etcd.

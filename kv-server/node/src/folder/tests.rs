@@ -77,9 +77,38 @@ fn only_the_newest_folder_is_recovered_in_place() {
         "kv-cluster.key",
     ];
     let folder = create(membership.path(), &files);
-    let checked = folder.check_source("set-aside-9");
+    folder.check_vacant().unwrap();
+    let state = folder.state().unwrap();
+    let newer =
+        |name| DataFolder::newer_than(None, state.served_after(name).into_iter().map(|it| (it, None)));
+    assert_eq!(newer("set-aside-9"), Some("set-aside-10"));
+    assert_eq!(newer("set-aside-10"), None);
+}
+
+#[test]
+fn a_damaged_choice_is_no_order() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = create(directory.path(), &["set-aside-1/files/identity", "member/snap/db"]);
+    folder.set_aside().unwrap();
+    let file = directory.path().join("ETCD-TAKEOVER");
+    let intact = fs::read(&file).unwrap();
+    for position in 0..intact.len() {
+        let mut flipped = intact.clone();
+        flipped[position] ^= 1;
+        for damaged in [&flipped[..], &intact[..position]] {
+            fs::write(&file, damaged).unwrap();
+            assert!(step(&folder).is_err(), "{damaged:?}");
+        }
+    }
+}
+
+#[test]
+fn a_refusal_names_what_is_in_the_way() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = create(directory.path(), &["damaged/files/identity", "old/member/snap/db"]);
+    assert!(matches!(step(&folder), Err(FolderError::Refused(Refusal::EtcdBelow(name))) if name == "old"));
+    let refused = folder.check_vacant();
     assert!(
-        matches!(checked, Err(FolderError::Refused(Refusal::OlderSource(name))) if name == "set-aside-10")
+        matches!(refused, Err(FolderError::Refused(Refusal::Occupied { names, .. })) if names == ["old"])
     );
-    folder.check_source("set-aside-10").unwrap();
 }

@@ -52,6 +52,9 @@ pub trait Volume: Send + Sync {
     /// Returns a text that changes whenever etcd opens its database; `None` if that cannot be read.
     fn etcd_version(&self) -> Option<String>;
 
+    /// Returns a text that changes only with the keys or the log in etcd's files; `None` if they cannot be read. It is slow.
+    fn etcd_contents(&self) -> Option<String>;
+
     /// Returns whether `etcdutl snapshot restore` has made etcd's files, and etcd has not run on them.
     fn is_etcd_restored(&self) -> bool;
 }

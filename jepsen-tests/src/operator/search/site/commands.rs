@@ -3,13 +3,13 @@
 use std::io::Cursor;
 
 use kv_server::folder::names::{self, FENCE, MEMBER};
-use kv_server::folder::{FolderError, Refusal, Volume};
+use kv_server::folder::{FolderError, Volume};
 use kv_server::offline;
 use raft_node::offline::{SnapshotStream, describe_restore};
 
 use super::Site;
 use crate::operator::layout::{self, founder};
-use crate::operator::search::oracle::{Keys, Past};
+use crate::operator::search::oracle::{Keys, Past, is_older};
 use crate::operator::search::step::Act;
 
 impl Site {
@@ -40,7 +40,12 @@ impl Site {
                 let image = self.host(number).image.clone().ok_or("the installation has left no image")?;
                 self.order(number, Keys::new());
                 self.machines.put_folder(number, image.volume.copy());
-                self.host_mut(number).past = image.past;
+                let host = self.host_mut(number);
+                if let Some(saved) = &mut host.saved_member {
+                    // A mark does not change with each write, so an image from the same run has the same one.
+                    saved.past.ordered.extend(image.past.allowed());
+                }
+                host.past = image.past;
             }
             Act::CopyMember => self.host_mut(number).saved_member = Some(image),
             Act::RestoreMember => {
@@ -84,6 +89,9 @@ impl Site {
     async fn restore(&mut self, act: Act, number: u64) -> Result<(), FolderError> {
         let volume = self.machines.get(number).volume;
         let folder = volume.folder();
+        if act != Act::RestoreWithOldVersion {
+            folder.announce_restore()?;
+        }
         folder.check_vacant()?;
         self.order(number, self.backup.keys.clone());
         // So the data was not set aside in order to start empty.
@@ -111,12 +119,13 @@ impl Site {
         let clock = self.machines.clock();
         let volume = self.machines.get(number).volume;
         let _ = self.set_aside(number);
-        if let Err(FolderError::Refused(Refusal::OlderSource(newer))) = volume.folder().check_source(&name) {
+        let _ = volume.folder().announce_restore();
+        if let Some(newer) = volume.newer_than(&name).await {
             if let (Some(own), Some(other)) = (self.keys_in(number, &name), self.keys_in(number, &newer))
-                && other.is_empty()
-                && !own.is_empty()
+                && (other.is_empty() || other == self.backup.keys)
+                && is_older(&other, &own)
             {
-                return Err(format!("recover prefers the empty {newer} to {name}"));
+                return Err(format!("recover prefers the older {newer} to {name}"));
             }
             name = newer;
         }

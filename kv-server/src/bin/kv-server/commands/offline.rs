@@ -168,14 +168,16 @@ pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
     let RestoreArgs { file, backups, new, output } = args;
     let Some(file) = file else { return from_backups::restore(backups, new, output) };
+    let FounderConfig { founder, members, others, data, key_file, .. } = FounderConfig::load(new)?;
+    // Only root may be able to read the file.
+    let source = Source::open(&file, &data);
+    set_aside::announce_restore(&data)?;
     if file == Path::new("latest") && !file.exists() {
         return Err(Exit::Arguments(
             "there is no file `latest`; for the newest backup, use --until latest".to_owned(),
         ));
     }
-    let FounderConfig { founder, members, others, data, key_file, .. } = FounderConfig::load(new)?;
-    let source = Source::open(&file, &data)?;
-    owner::act_for(&data)?;
+    let source = source?;
     let name = source.name.clone();
     let is_etcd = source.is_etcd;
     let mut file = source.into_file()?;
@@ -221,14 +223,14 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         return report::recovery(&from, &inspection, output);
     }
     let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
-    data_folder::refuse_etcd(&from)?;
-    set_aside::check_source(&from, Some(&data))?;
     // A new folder takes the place of the old one, so it gets the same owner. Only root may be able to create it.
     if data.exists() {
-        owner::act_for(&data)?;
+        set_aside::announce_restore(&data)?;
     } else {
         owner::act_for_with_all_rights(&from)?;
     }
+    data_folder::refuse_etcd(&from)?;
+    set_aside::check_source(&from, Some(&data))?;
     let mut notes = Vec::new();
     let founded = read_only::with_copy(&from, async |runtime, old| {
         let folder = data_folder::at(&data);

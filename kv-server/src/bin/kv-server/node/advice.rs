@@ -220,7 +220,8 @@ fn remedies(absent: &[Absent]) -> String {
              the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
         Obstacle::AwaitsRestore => {
-            "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` there, and start it"
+            "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` or `recover` there, and \
+             start it. To start empty instead, run only `set-aside` on each member that expects a restore"
         }
     };
     let mut remedies: Vec<&str> = absent.iter().map(remedy).collect();

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
-use kv_server::folder::names::{DATABASE, MARK_RECORD, MEMBER};
+use kv_server::folder::names::{DATABASE, MARK, MARK_RECORD, MEMBER};
 use kv_server::folder::real::Directory;
 use kv_server::folder::{DataFolder, FolderError, Orders, Refusal};
 
@@ -67,6 +67,11 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
     );
     match refusal {
         Refusal::OnlyEtcd => ONLY_ETCD.to_owned(),
+        Refusal::EtcdBelow(name) => format!(
+            "it has the data of etcd in {}. To take that over, give that path to `kv-server etcd` as --data-dir. If it is an old \
+             copy, move it out of the data folder",
+            quoted(&data.join(name))
+        ),
         // A database that cannot be imported must fail before anything has moved.
         Refusal::NeedsImport => format!(
             "a snapshot of etcd was restored into member/, and must be imported. That gives up the node's later writes. Run this, \
@@ -81,7 +86,7 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
              the data of etcd, and give up the writes made through this node, run this on every member:\n  {set_aside}\n{keep}"
         ),
         Refusal::UndatedRestore => format!(
-            "member/ has a restored snapshot that an earlier version may have ignored, so the node's own data has the newest \
+            "member/ has a restored snapshot that was imported before, or that an earlier version has ignored, so the node's own data has the newest \
              writes. To go back to that snapshot, and give them up, run this on every member:\n  {set_aside}\n{keep}"
         ),
         Refusal::NewerAside(name) => format!(
@@ -92,7 +97,13 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
         ),
         Refusal::ForeignMark => format!(
             "member/ comes from another data folder or an earlier time, but a node's data is beside member/, not in it. Put the \
-             whole data folder here. {keep}"
+             whole data folder here. Files of etcd in it lack all writes since their import; to take them anyway, delete {MARK}. {keep}"
+        ),
+        Refusal::MarkedAside(name) => format!(
+            "member/ stands for the data that is now in {name}, because a node's data is beside member/, not in it. To go back to \
+             that data, stop all members, run the first command on each, and both here:\n  {set_aside} && kv-server recover {} \
+             --data {folder} {node_flags}\n{keep}",
+            quoted(&data.join(name))
         ),
         Refusal::MemberDeleted => format!(
             "member/ was deleted, but the node's data is beside it, and still has all its writes. To give them up and start \
@@ -105,8 +116,11 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
             needed.div_ceil(MIB)
         ),
         Refusal::NoData => "there is no node's data".to_owned(),
-        Refusal::Occupied { has_data: false } => OCCUPIED.to_owned(),
-        Refusal::Occupied { has_data: true } => {
+        Refusal::Occupied { has_data: false, names } => {
+            let more = if names.len() > NAMED_MAX { " and more" } else { "" };
+            format!("{OCCUPIED}: it has {}{more}", names[..names.len().min(NAMED_MAX)].join(", "))
+        }
+        Refusal::Occupied { has_data: true, .. } => {
             format!("{OCCUPIED}: stop its node, and run `{set_aside}` first")
         }
         Refusal::OlderSource(newer) => format!(
@@ -133,6 +147,7 @@ pub(crate) fn quoted(path: &Path) -> String {
     shell::quote(&path.display().to_string()).to_string()
 }
 
+const NAMED_MAX: usize = 5;
 const MIB: u64 = 1 << 20;
 const OCCUPIED: &str = "it is not empty, and nothing is overwritten";
 const ONLY_ETCD: &str = "it has the data of etcd. `kv-server etcd` with etcd's own flags takes that over, if --data-dir is the \

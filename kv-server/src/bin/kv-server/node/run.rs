@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_server::folder::real::damaged;
 use kv_server::folder::{Force, Plan, Standing};
 use kv_server::server::{Options, Server, TokenTtl};
 use kv_server::startup::{AfterDamage, End, StartupConfig};
@@ -291,41 +290,39 @@ async fn start(
     signals: &mut Signals,
 ) -> Result<Option<Server>, Exit> {
     let data = console.data.as_path();
-    loop {
-        // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
-        // the identity is durable.
-        let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
-        let disk = tokio::select! {
-            biased;
-            disk = open_disk(&startup.runtime, data, startup.options.memory) => disk,
-            signal = signals.next() => {
-                tracing::info!(%signal, "stopped while waiting for space");
-                return Ok(None);
-            }
-        };
-        let failed = |error| Exit::Start { folder: data.to_owned(), error };
-        let started = match disk {
-            Ok(disk) => tokio::select! {
-                biased;
-                started = startup.start(disk, Box::new(socket)) => started.map_err(failed),
-                () = attend_long_start(&startup.runtime, signals) => return Ok(None),
-            },
-            Err(exit) => Err(exit),
-        };
-        let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
-        match startup.after_damage().await {
-            AfterDamage::Keep => return started.map(Some),
-            AfterDamage::Needed(refusal) => {
-                output::tell(&damage);
-                return Err(not_rebuilt(data, &refusal));
-            }
-            AfterDamage::Rebuild => {
-                output::tell(&damage);
-                set_damaged_aside(data)?;
-            }
-            AfterDamage::End(end) => return Err(exit_of(end, console)),
+    // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
+    // the identity is durable.
+    let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
+    let disk = tokio::select! {
+        biased;
+        disk = open_disk(&startup.runtime, data, startup.options.memory) => disk,
+        signal = signals.next() => {
+            tracing::info!(%signal, "stopped while waiting for space");
+            return Ok(None);
         }
-    }
+    };
+    let failed = |error| Exit::Start { folder: data.to_owned(), error };
+    let started = match disk {
+        Ok(disk) => tokio::select! {
+            biased;
+            started = startup.start(disk, Box::new(socket)) => started.map_err(failed),
+            () = attend_long_start(&startup.runtime, signals) => return Ok(None),
+        },
+        Err(exit) => Err(exit),
+    };
+    let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
+    let exit = match startup.after_damage().await {
+        AfterDamage::Keep => return started.map(Some),
+        AfterDamage::Needed(refusal) => {
+            output::tell(&damage);
+            not_rebuilt(data, &refusal)
+        }
+        AfterDamage::End(end) => {
+            output::tell(&damage);
+            exit_of(end, console)
+        }
+    };
+    Err(exit)
 }
 
 /// Says why a start takes long, and completes if a signal ends it. A short start goes on to a clean stop instead.
@@ -342,16 +339,6 @@ fn not_rebuilt(folder: &Path, refusal: &str) -> Exit {
          left as it is in {} (see kv-server recover)",
         folder.display()
     ))
-}
-
-fn set_damaged_aside(folder: &Path) -> Result<(), Exit> {
-    let aside =
-        damaged::set_aside(folder).map_err(|error| Exit::Folder { folder: folder.to_owned(), error })?;
-    output::tell(&format!(
-        "the damaged data is now in {}; delete it when you do not need it",
-        aside.display()
-    ));
-    Ok(())
 }
 
 fn exit_of(end: End, console: &Console) -> Exit {

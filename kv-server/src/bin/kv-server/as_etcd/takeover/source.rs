@@ -34,7 +34,8 @@ impl Takeover {
             return Err(refusal(data, &io::Error::other(reason)));
         };
 
-        let record = Record { version, is_restored: folder.is_restored, membership };
+        let contents = Some(folder::contents(&database, wal).map_err(|error| refusal(data, &error))?);
+        let record = Record { version, contents, is_restored: folder.is_restored, membership };
         Ok(Self { data: data.to_owned(), folder, record, voters: members.possible_voters() })
     }
 

@@ -19,13 +19,14 @@ use serde::Serialize;
 
 use super::backup_list::catalogues;
 use super::report::{Format, count, print_json};
+use super::set_aside;
 use crate::config::backup::BackupArgs;
 use crate::config::settings::ConfigError;
 use crate::config::{FounderArgs, FounderConfig, backup_location};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
 use crate::process::output::print;
-use crate::process::owner;
+
 use crate::process::runtime::run;
 
 /// Flags that select a state in the backups.
@@ -84,11 +85,12 @@ pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) ->
 
 /// Prepares the data folder of one member of a new cluster.
 pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
-    let location = backup_location(args.location.clone(), new.config())?;
+    let location = backup_location(args.location.clone(), new.config());
     let FounderConfig { founder, members, others, first_id, data, format_level_max, .. } =
         FounderConfig::load(new)?;
     let is_first = founder.id == first_id;
-    owner::act_for(&data)?;
+    set_aside::announce_restore(&data)?;
+    let location = location?;
     let folder = data_folder::at(&data);
     let unusable = |error| data_folder::failed(&data, error);
     folder.check_vacant().map_err(unusable)?;

@@ -2,8 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use kv_server::folder::SetAside;
+use kv_server::folder::{DataFolder, Refusal, SetAside};
+use kv_server::offline;
+use raft_node::startup::History;
 
+use super::read_only;
 use crate::node::data_folder;
 use crate::process::exit::Exit;
 use crate::process::{output, owner};
@@ -39,16 +42,38 @@ pub(super) fn check_source(source: &Path, target: Option<&Path>) -> Result<(), E
     let name = name.to_string_lossy();
     let folder = data_folder::at(around);
 
-    if target.is_some_and(|target| target.canonicalize().is_ok_and(|target| target == around)) {
-        return folder.check_source(&name).map_err(|error| data_folder::failed(around, error));
+    let failed = |error| data_folder::failed(around, error);
+    let is_in_place = target.is_some_and(|target| target.canonicalize().is_ok_and(|target| target == around));
+    if is_in_place {
+        folder.check_vacant().map_err(failed)?;
     }
-    if let Ok(state) = folder.state()
-        && let Some(newer) = state.newer_than(&name)
-    {
-        output::tell(&format!(
+    let state = match folder.state() {
+        Err(_) if !is_in_place => return Ok(()),
+        state => state.map_err(failed)?,
+    };
+    let later = state.served_after(&name);
+    if later.is_empty() {
+        return Ok(());
+    }
+
+    let later = later.into_iter().map(|name| (name, history(&around.join(name))));
+    match DataFolder::newer_than(history(&source).as_ref(), later) {
+        Some(newer) if is_in_place => return Err(failed(Refusal::OlderSource(newer.to_owned()).into())),
+        Some(newer) => output::tell(&format!(
             "warning: {} has served after {name}, and may have newer writes",
             around.join(newer).display()
-        ));
+        )),
+        None => {}
     }
     Ok(())
+}
+
+fn history(folder: &Path) -> Option<History> {
+    read_only::with_copy(folder, async |runtime, copy| Ok(offline::history(runtime, copy).await.ok())).ok()?
+}
+
+/// Becomes the owner of `data`, and keeps its node from starting empty if the command fails from here on.
+pub(super) fn announce_restore(data: &Path) -> Result<(), Exit> {
+    owner::act_for(data)?;
+    data_folder::at(data).announce_restore().map_err(|error| data_folder::failed(data, error))
 }
