@@ -101,3 +101,53 @@ def test_an_earlier_copy_of_the_member_folder_is_no_backup(rig: Rig, node: Etcd)
     (keeping,) = printed_commands(node, "another data folder or an earlier time")
     type_in_shell(rig, keeping)
     node.up().ctl("get", "key").expect(says="later")
+
+
+def restore_beside_a_saved_member(rig: Rig, node: Etcd, saved: str) -> None:
+    node.stop()
+    rig.run(tools.etcdutl(), "snapshot", "restore", "backup", "--data-dir=restored")
+    (node.data(1) / "member").rename(rig.folder / saved)
+    (rig.folder / "restored/member").rename(node.data(1) / "member")
+    node.up().ctl("get", "key").expect(says="saved")
+
+
+def test_a_defragmented_restore_is_not_imported_again(rig: Rig, node: Etcd) -> None:
+    node.ctl("snapshot", "save", "backup")
+    restore_beside_a_saved_member(rig, node, "member.bak")
+    node.ctl("put", "key", "later")
+    node.stop()
+    rig.run(tools.etcdutl(), "defrag", "--data-dir", node.data(1))
+    node.up().ctl("get", "key").expect(says="later")
+
+
+@pytest.mark.parametrize("restores", [1, 2])
+def test_a_member_folder_that_is_put_back_leads_to_its_data(rig: Rig, node: Etcd, restores: int) -> None:
+    node.ctl("snapshot", "save", "backup")
+    for number in range(1, restores + 1):
+        node.ctl("put", "key", f"before restore {number}")
+        restore_beside_a_saved_member(rig, node, f"member.{number}")
+    node.stop()
+    shutil.rmtree(node.data(1) / "member")
+    (rig.folder / f"member.{restores}").rename(node.data(1) / "member")
+
+    going_back, _ = printed_commands(node, f"stands for the data that is now in set-aside-{restores}")
+    type_in_shell(rig, going_back.replace("--id N --members LIST", f"--id 1 --members 1={node.addresses[1]}"))
+    node.up().ctl("get", "key").expect(says=f"before restore {restores}")
+
+
+def test_a_failed_restore_starts_no_empty_cluster_and_an_empty_one_is_not_newer(rig: Rig, node: Etcd) -> None:
+    node.stop()
+    data = node.data(1)
+    place = ["--id=1", f"--members=1={node.addresses[1]}", "--data", data]
+    rig.run(rig.kv_server, "set-aside", data)
+    assert rig.run(rig.kv_server, "restore", "no-such-file", *place, code=None).code != 0
+    node.start(1)
+    node.processes[1].wait_for_output("expects the data of a restore")
+    node.stop()
+
+    rig.run(rig.kv_server, "set-aside", data)
+    assert node.up().ctl("get", "key").stdout == ""
+    node.stop()
+    rig.run(rig.kv_server, "set-aside", data)
+    rig.run(rig.kv_server, "recover", data / "set-aside-1", *place)
+    node.up().ctl("get", "key").expect(says="saved")

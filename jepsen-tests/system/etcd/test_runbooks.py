@@ -123,6 +123,19 @@ def test_leases_do_not_run_down_while_clients_are_held_back(members: Installatio
     assert 600 - left <= time.monotonic() - released + 1
 
 
+def test_former_members_remember_a_forced_one_while_it_restarts(members: Installation) -> None:
+    members.kill()
+    members.own[1]["force-new-cluster"] = "true"
+    members.start(1)
+    members.wait_until_ready()
+    members.ctl("put", "key", "later")
+    for node in (2, 3):
+        members.rig.run(*members.command(node), code=7, says="a restore has replaced")
+    members.stop()
+    for node in (2, 3):
+        members.rig.run(*members.command(node), code=7, says="a restore has replaced")
+
+
 def test_a_forced_member_goes_on_alone_and_the_flag_can_stay(members: Installation) -> None:
     """The procedure of kops."""
     members.kill()

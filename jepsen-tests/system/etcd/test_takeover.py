@@ -86,7 +86,10 @@ def test_keys_revisions_leases_and_users_are_there_and_etcd_can_return(rig: Rig)
     members.start()
     eventually("the new key", lambda: members.ctl("get", "after", ROOT).says("yes"))
     members.stop()
-    assert files == {node: digests(members.data(node) / "member") for node in members.ids}
+    for node in members.ids:
+        found = digests(members.data(node) / "member")
+        del found[members.data(node) / "member/DATA-IS-IN-THE-PARENT-FOLDER"]
+        assert found == files[node]
 
     members.use_etcd()
     rig.run(rig.kv_server, "hand-back", members.data(1), "--dry-run", says="gives up 1 revision")
