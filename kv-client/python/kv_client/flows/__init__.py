@@ -1,4 +1,4 @@
-"""Flows: functions whose steps survive a crash, happen once, and are undone after an error. docs/guides/flows.md says what is
+"""Flows: functions whose steps survive a crash, and are undone after an error. docs/guides/flows.md says what is
 promised.
 
 `records` and `store` hold the state of flows, in the form that docs/internals/flow-records.md describes. `replay` runs a function
