@@ -75,7 +75,7 @@ def test_the_service_is_installed_and_maintained(rig: Rig) -> None:
 
     rig.say("restarts, a new key, and an update of the package")
     site.everywhere(*guide.blocks("members", "Restart the nodes one after another"))
-    [change] = guide.blocks("encryption", "Change the key")
+    [change] = guide.blocks("encryption", "Rotate the encryption key")
     # This cluster has no users.
     site.admin.run(re.sub(r".*user\.key.*\n", "", change))
     first.run("dpkg -i /share/*.deb")
