@@ -18,6 +18,17 @@ pub(crate) fn share(count: usize) -> Option<u64> {
     (share < MEMORY_FULL).then_some(share.max(MEMORY_MIN))
 }
 
+/// Warns of a limit that a node cannot stay within, because the kernel kills it without a word in its log.
+pub(crate) fn warn_if_scarce() {
+    if let Some(limit) = available().filter(|limit| *limit < MEMORY_MIN) {
+        tracing::warn!(
+            "the memory limit is {} MiB, but a node needs {} MiB: raise it, or the node may be killed under load",
+            limit >> 20,
+            MEMORY_MIN >> 20
+        );
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -76,6 +76,7 @@ pub(crate) struct Launch {
 pub(crate) fn prepare(config: &RunConfig) {
     output::start_log(&config.log, config.log_format);
     allocator::configure(config.memory);
+    crate::config::memory::warn_if_scarce();
 }
 
 /// Takes the planned step in the data folder. It has a runtime of its own, with whose end the storage is closed.

@@ -72,7 +72,7 @@ pub(crate) fn explain_denial(folder: &Path) -> Option<String> {
     // A mistyped path, such as /var/lib, must not get the advice to change all that is in it.
     let is_other_folder = DATA.iter().all(|name| folder.join(name).try_exists().is_ok_and(|exists| !exists));
     if is_other_folder {
-        return None;
+        return explain_empty(folder);
     }
 
     let path = find(folder, &is_denied)?;
@@ -85,6 +85,22 @@ pub(crate) fn explain_denial(folder: &Path) -> Option<String> {
     }
     Some(format!(
         "{path} belongs to user {owner}. If the node runs as user {user}, run as root: chown -R {user} {whole}"
+    ))
+}
+
+/// Says who must own an empty folder of another user, such as the one that Docker creates for a bind mount.
+fn explain_empty(folder: &Path) -> Option<String> {
+    let is_empty = fs::read_dir(folder).ok()?.flatten().all(|entry| entry.file_name() == "lost+found");
+    let owner = folder.metadata().ok()?.uid();
+    let user = geteuid().as_raw();
+    if !is_empty || owner == user {
+        return None;
+    }
+
+    let whole = quote(&path::absolute(folder).ok()?.display().to_string());
+    Some(format!(
+        "It belongs to user {owner}, but this process runs as user {user}. Run as root, for a bind mount with the path \
+         on the host: chown {user} {whole}"
     ))
 }
 
