@@ -449,18 +449,19 @@ impl RunConfig {
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct FounderArgs {
     /// Id of the node that becomes the first member
-    #[arg(long, value_name = "N", required_unless_present = "config")]
+    #[arg(long, value_name = "N")]
     id: Option<String>,
     /// All members, as for `run`: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
-    #[arg(long, value_name = "LIST", required_unless_present = "config")]
+    #[arg(long, value_name = "LIST")]
     members: Option<String>,
     /// Data folder to create; an existing one must be empty but for lost+found
-    #[arg(long, value_name = "DIR", required_unless_present = "config")]
+    #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Key file that the new cluster will use, for the commands that are printed
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// TOML file of `run`. With it, these four settings are found as `run` finds them
+    /// TOML file of `run`. With it, or if --id, --members or --data is missing, these four settings are found as `run`
+    /// finds them, also in `KV_*` variables
     #[arg(long, value_name = "FILE")]
     config: Option<String>,
 }
@@ -503,12 +504,14 @@ pub(crate) struct FounderConfig {
 }
 
 impl FounderConfig {
-    /// Takes the flags. With `--config`, combines all sources as [`RunConfig::load`] does.
+    /// Takes the flags. With `--config` or incomplete flags, combines all sources as [`RunConfig::load`] does.
     pub(crate) fn load(args: FounderArgs) -> Result<Self, ConfigError> {
         let FounderArgs { id, members, data, key_file, config } = args;
-        let has_config = config.is_some();
-        let environment =
-            |name: &str| Some(std::env::var_os(name).filter(|_| has_config)?.to_string_lossy().into_owned());
+        // Complete flags may describe another cluster than the variables of the shell do.
+        let uses_variables = config.is_some() || id.is_none() || members.is_none() || data.is_none();
+        let environment = |name: &str| {
+            Some(std::env::var_os(name).filter(|_| uses_variables)?.to_string_lossy().into_owned())
+        };
         let home = environment("HOME");
         let path = |text: &str| path_of(text, home.as_deref());
         let flags = RunArgs { id, members, ..RunArgs::default() }.into_flags();

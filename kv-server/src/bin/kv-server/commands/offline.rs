@@ -79,7 +79,6 @@ pub(crate) struct RestoreArgs {
 
 /// Flags of `kv-server recover`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_args = optional_in_dry_run)]
 pub(crate) struct RecoverArgs {
     /// Data folder of a member of the lost cluster; it is not changed
     #[arg(value_name = "DIR")]
@@ -125,14 +124,6 @@ pub(crate) struct CommonArgs {
     /// Output format; docs/reference/kv-server.md describes the JSON
     #[arg(long, value_enum, default_value_t = Format::Simple)]
     output: Format,
-}
-
-/// Lets `recover --dry-run` do without the flags of a new cluster.
-fn optional_in_dry_run(flag: clap::Arg) -> clap::Arg {
-    match flag.get_id().as_str() {
-        "id" | "members" | "data" => flag.required_unless_present("dry_run"),
-        _ => flag,
-    }
 }
 
 /// Lists or verifies backups.
