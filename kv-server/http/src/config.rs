@@ -31,6 +31,10 @@ pub struct Config {
     /// their keys, as since etcd 3.6.9. Default: false.
     #[doc(hidden)]
     pub strict_auth: bool,
+    /// The member list has only loopback URLs for clients that have dialled a loopback address, and only the other URLs
+    /// for other clients. Default: false.
+    #[doc(hidden)]
+    pub split_horizon: bool,
     /// Secret that requests must carry in the header `Authorization`. Default: none. Without
     /// `client_authorities`, every request is allowed then.
     pub token: Option<String>,
@@ -155,6 +159,7 @@ impl Config {
             addresses: Vec::new(),
             unix_addresses: Vec::new(),
             strict_auth: false,
+            split_horizon: false,
             token: None,
             hosts: Vec::new(),
             tls: None,

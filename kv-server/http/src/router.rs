@@ -30,6 +30,7 @@ use crate::request::body::{Upload, Whole};
 use crate::request::deadline::{self, Deadline};
 use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
+use crate::request::horizon::Horizon;
 use crate::request::reply::{self, Body, HttpReply, Type};
 use crate::{etcd, plain};
 
@@ -366,6 +367,9 @@ impl Router {
             gateway.token = token;
             gateway.reader = Some(link.reader.clone());
             gateway.deadline = deadline;
+            if gateway.site.split_horizon {
+                gateway.horizon = Horizon::of_client(parts);
+            }
             gateway.account = Some(Arc::clone(&account));
             Arc::new(gateway)
         };

@@ -198,6 +198,7 @@ fn start(
     let site = Site {
         progress_interval: config.progress_interval,
         strict_auth: config.strict_auth,
+        split_horizon: config.split_horizon,
         txn_ops_max: config.max_txn_ops.min(Config::MAX_TXN_OPS_MAX),
         request_size_max: config.max_request_bytes.min(Config::MAX_REQUEST_BYTES_MAX),
         plain_guard: guard(false),

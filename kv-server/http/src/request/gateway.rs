@@ -21,6 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use super::deadline::Deadline;
 use super::events::PageCache;
 use super::guard::Guard;
+use super::horizon::Horizon;
 use super::leader::Leader;
 use super::settling::Settling;
 use crate::memory::budget::{Account, Budget, Charge, Share};
@@ -44,6 +45,8 @@ pub(crate) struct Gateway {
     pub(crate) account: Option<Arc<Account>>,
     /// [`RequestContext::has_task`].
     pub(crate) has_task: bool,
+    /// Side of the client; `None` if it gets all URLs of the members.
+    pub(crate) horizon: Option<Horizon>,
     shared: Arc<Shared>,
 }
 
@@ -87,6 +90,8 @@ pub(crate) struct Site {
     pub(crate) progress_interval: Duration,
     /// [`Config::strict_auth`](crate::Config::strict_auth).
     pub(crate) strict_auth: bool,
+    /// [`Config::split_horizon`](crate::Config::split_horizon).
+    pub(crate) split_horizon: bool,
 }
 
 /// Place of a watch among those of the port, and its memory.
@@ -128,6 +133,7 @@ impl Gateway {
             deadline: None,
             account: None,
             has_task: false,
+            horizon: None,
             shared: Arc::new(shared),
         }
     }
@@ -143,6 +149,7 @@ impl Gateway {
             deadline: None,
             account: None,
             has_task: false,
+            horizon: None,
             shared,
         }
     }

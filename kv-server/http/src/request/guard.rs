@@ -128,8 +128,7 @@ impl Guard {
     /// Fails if the request must not be served.
     pub(crate) fn check(&self, request: &Parts, is_open: bool) -> Result<Proof, Denial> {
         let header = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
-        // HTTP/2 has the host in the address of the request.
-        let host = request.uri.authority().map(|authority| authority.as_str()).or_else(|| header(HOST));
+        let host = given_host(request);
         if let Some(origin) = header(ORIGIN)
             && !self.is_own_page(origin, host.unwrap_or_default(), header)
         {
@@ -216,6 +215,15 @@ fn is_grpc(request: &Parts) -> bool {
     let content = request.headers.get(CONTENT_TYPE);
     request.version == Version::HTTP_2
         && content.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Returns the host and port to which a request was sent.
+pub(crate) fn given_host(request: &Parts) -> Option<&str> {
+    // HTTP/2 has the host in the address of the request.
+    match request.uri.authority() {
+        Some(authority) => Some(authority.as_str()),
+        None => request.headers.get(HOST)?.to_str().ok(),
+    }
 }
 
 /// Returns the token in a request, or an empty text. Tools for etcd send the token alone, and those that speak gRPC

@@ -145,6 +145,12 @@ pub(crate) struct RunArgs {
     /// They are separated by commas, and all nodes list them. Required if --http is `0.0.0.0` or `[::]`.
     #[arg(long, value_name = "URLS")]
     pub(crate) http_advertise: Option<String>,
+    /// List the members' loopback URLs only to etcd clients that connect to a loopback address, and their other URLs
+    /// only to other clients
+    ///
+    /// For containers with published ports. Put both kinds of URL into --http-advertise.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) http_split_horizon: Option<String>,
     /// TCP addresses that serve only metrics and health, without TLS or credentials, as in 0.0.0.0:2381
     ///
     /// They give no access to keys, and also work without --http.

@@ -38,6 +38,12 @@ pub(crate) async fn list(gateway: &Gateway, mut roster: Roster) -> Result<Member
             }
         }
     }
+    if let Some(horizon) = gateway.horizon {
+        for member in &mut roster.members {
+            horizon.narrow(&mut member.client_urls);
+        }
+    }
+
     let listed = |member: RosterMember| Member {
         id: short_id(member.id.into()),
         is_learner: member.learner || member.node.is_some() && !member.voter,

@@ -82,6 +82,7 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
         return Err(settings.http.error(problem));
     }
     config.url = advertised.first().cloned();
+    config.split_horizon = settings.http_split_horizon.is_on()?;
     config.hosts.extend(settings.http_advertise.get()?.iter().flatten().map(|url| url.host().to_owned()));
     config.max_txn_ops = settings.max_txn_ops.checked(txn_ops)?.unwrap_or(config.max_txn_ops);
     config.max_request_bytes =
@@ -122,6 +123,7 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
 fn flag_for_clients(settings: &NodeSettings) -> Option<&Label> {
     let flags = [
         settings.http_advertise.as_flag(),
+        settings.http_split_horizon.as_flag(),
         settings.http_token_file.as_flag(),
         settings.http_tls_cert.as_flag(),
         settings.http_tls_key.as_flag(),

@@ -110,6 +110,7 @@ settings! {
     http_tls_key: PathBuf = path,
     http_client_ca: PathBuf = path,
     http_insecure: bool = boolean,
+    http_split_horizon: bool = boolean,
     strict_auth: bool = boolean,
     http_progress_interval: Duration = values::duration,
     max_txn_ops: u64 = values::number,
