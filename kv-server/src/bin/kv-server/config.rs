@@ -522,7 +522,10 @@ impl FounderConfig {
         let path = |text: &str| path_of(text, home.as_deref());
         let flags = RunArgs { id, members, ..RunArgs::default() }.into_flags();
         let mut settings = Settings::collect(config, flags, environment)?;
-        let id = settings.required("id", own_id)?;
+        let Some(id) = settings.optional("id", own_id)? else {
+            let problem = "is not set: use --id, --members and --data, their KV_* variables, or --config";
+            return Err(ConfigError::new("id", problem));
+        };
         let (members, has_pattern) = Members::of_founder(&mut settings, id)?;
         let (own, others): (Vec<_>, Vec<_>) = members.iter().cloned().partition(|(member, _)| *member == id);
         let Some((id, address)) = own.into_iter().next() else {
