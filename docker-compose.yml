@@ -1,7 +1,7 @@
 # Three nodes with a volume each, and a client:
 #   docker-compose up -d --build
 #   docker-compose run --rm cli put a 1
-# Works with docker-compose 1.29 and compose v2.
+# Works with docker-compose 1.29 and compose v2. docs/guides/compose.md covers applications, backups and upgrades.
 x-node: &node
   image: kv-node
   # The image is built here. Without this line, compose v2 looks for it on Docker Hub first.
@@ -10,9 +10,9 @@ x-node: &node
   stop_grace_period: 20s
   networks: [cluster]
   command: [run]
-  # Health is this process and its disk, never the quorum: a partition must not get good nodes killed.
+  # Health is this process, its disk and its membership, never the quorum: a partition must not get good nodes killed.
   healthcheck:
-    test: [CMD, /kv-client, --endpoints, "127.0.0.1:7301", health, --local]
+    test: [CMD, /kv-client, --endpoints, "127.0.0.1:7301", health, --member]
     interval: 2s
     timeout: 3s
     retries: 15
@@ -22,13 +22,20 @@ x-settings: &settings
   KV_ENDPOINTS: node1:7301,node2:7301,node3:7301
   KV_LISTEN: 0.0.0.0:7301
   KV_DATA: /data
-  # For curl, browsers and etcd's clients. Each node publishes the port on this machine only, without a token.
+  # For curl, browsers and etcd's clients. The port has neither TLS nor a token: every program on this machine and
+  # every container in the network `cluster` can read and write all keys.
   KV_HTTP: 0.0.0.0:7380
   KV_HTTP_INSECURE: "true"
+  # The member list has 127.0.0.1 for clients on this machine, and the nodes' names for containers.
+  KV_HTTP_SPLIT_HORIZON: "true"
+  # A node that has lost its volume rejoins by itself, once the other two are up.
+  KV_REPLACE_LOST: "true"
+  # `KV_ENABLE_FAULTS=true docker-compose up -d` lets clients cut the links between the nodes. Only for tests.
   KV_ENABLE_FAULTS: "${KV_ENABLE_FAULTS:-false}"
   # Packets are not encrypted without a key; a node listens on more than loopback only when told that this is accepted.
   KV_INSECURE: "true"
-  # To encrypt everything, make a key, add the line below it here, and start again with `docker-compose up -d`:
+  # A key protects the UDP traffic of the nodes and kv-client. The HTTP port stays open: the guide says how to close it.
+  # Make the key, uncomment KV_KEY_FILE, and start again with `docker-compose up -d`:
   #   docker-compose run --rm --entrypoint /kv-server cli keygen --out /keys/cluster
   # KV_KEY_FILE: /keys/cluster
 
@@ -45,7 +52,7 @@ services:
     environment:
       <<: *settings
       KV_ID: 1
-      KV_HTTP_ADVERTISE: http://127.0.0.1:7380
+      KV_HTTP_ADVERTISE: http://127.0.0.1:7380,http://node1:7380
     ports: ["127.0.0.1:7301:7301/udp", "127.0.0.1:7380:7380"]
     volumes: ["data1:/data", "keys:/keys"]
   node2:
@@ -54,7 +61,7 @@ services:
     environment:
       <<: *settings
       KV_ID: 2
-      KV_HTTP_ADVERTISE: http://127.0.0.1:7381
+      KV_HTTP_ADVERTISE: http://127.0.0.1:7381,http://node2:7380
     ports: ["127.0.0.1:7302:7301/udp", "127.0.0.1:7381:7380"]
     volumes: ["data2:/data", "keys:/keys"]
   node3:
@@ -63,7 +70,7 @@ services:
     environment:
       <<: *settings
       KV_ID: 3
-      KV_HTTP_ADVERTISE: http://127.0.0.1:7382
+      KV_HTTP_ADVERTISE: http://127.0.0.1:7382,http://node3:7380
     ports: ["127.0.0.1:7303:7301/udp", "127.0.0.1:7382:7380"]
     volumes: ["data3:/data", "keys:/keys"]
   cli:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
+from typing import Any
 
-from readme.commands import BUILD_SECONDS
+from readme.commands import BUILD_SECONDS, must_succeed
 from rig import TOP, Ended, Missing, Rig, eventually
 
 NODES = (1, 2, 3)
@@ -15,6 +17,7 @@ services:
   node1: { dns: 127.0.0.1 }
   node2: { dns: 127.0.0.1 }
   node3: { dns: 127.0.0.1 }
+  cli: { dns: 127.0.0.1 }
 networks:
   cluster:
     ipam:
@@ -29,25 +32,44 @@ def need_docker(rig: Rig) -> None:
 
 
 class Compose:
-    """Containers and volumes that end with the scenario. RIG_BUILD_PROFILE chooses the Cargo profile of their image."""
+    """Containers and volumes that end with the scenario.
+
+    RIG_BUILD_PROFILE chooses the Cargo profile of their image. RIG_BUILD_TARGET=prebuilt takes target/docker instead.
+    """
 
     def __init__(self, rig: Rig) -> None:
         need_docker(rig)
         self.rig = rig
-        override = rig.folder / "override.yml"
-        override.write_text(OVERRIDE)
+        # Paths of bind mounts are relative to the first file, and must not lead into the repository.
+        self._files = [str(shutil.copy(TOP / "docker-compose.yml", rig.folder))]
+        target = os.environ.get("RIG_BUILD_TARGET")
         self.env = {
-            "COMPOSE_FILE": f"{TOP}/docker-compose.yml:{override}",
             # Always the same, so that a run removes what a killed one has left.
             "COMPOSE_PROJECT_NAME": "kv-system-tests",
             "DOCKER_BUILDKIT": 0,
             "KV_BUILD_PROFILE": os.environ.get("RIG_BUILD_PROFILE"),
-            "KV_ENABLE_FAULTS": "true",
+            "KV_BUILD_TARGET": target,
         }
+        self.override(OVERRIDE)
+        self.override(json.dumps({"services": {"node1": {"build": {"context": str(TOP)}}}}))
         self._program = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
-        rig.run(TOP / ".ci/rust-image", seconds=BUILD_SECONDS)
+        if target != "prebuilt":
+            rig.run(TOP / ".ci/rust-image", seconds=BUILD_SECONDS)
         self._remove()
         rig.cleanup.callback(self._remove)
+
+    def override(self, text: str) -> None:
+        """Adds a compose file to the project."""
+        file = self.rig.folder / f"override{len(self._files)}.yml"
+        file.write_text(text)
+        self._files.append(str(file))
+        self.env["COMPOSE_FILE"] = ":".join(self._files)
+
+    def shell(self, block: str, code: int = 0) -> Ended:
+        """Runs commands of the manual in the scenario's folder."""
+        functions = f'docker-compose() {{ command {" ".join(self._program)} "$@"; }}\nsudo() {{ "$@"; }}\n'
+        script = functions + must_succeed(block)
+        return self.rig.run("bash", "-ec", script, code=code, env=self.env, seconds=BUILD_SECONDS)
 
     def run(self, *arguments: object) -> Ended:
         return self.rig.run(*self._program, *arguments, env=self.env, cwd=TOP, seconds=BUILD_SECONDS)
@@ -56,6 +78,9 @@ class Compose:
         """Starts the nodes, and waits until they are healthy and take writes."""
         self.run("up", "-d", *options)
         self.rig.start("nodes", *self._program, "logs", "--follow", "--no-color", env=self.env, cwd=TOP)
+        self.wait()
+
+    def wait(self) -> None:
         self.cli("wait", "--ready", "--timeout=60s")
         health = ["docker", "inspect", "--format={{.State.Health.Status}}", *map(self.container, NODES)]
         eventually("three healthy nodes", lambda: self.rig.run(*health).stdout.split() == ["healthy"] * 3)
@@ -66,5 +91,8 @@ class Compose:
     def container(self, node: int) -> str:
         return self.run("ps", "-q", f"node{node}").stdout.strip()
 
+    def inspect(self, node: int) -> Any:
+        return self.rig.run("docker", "inspect", self.container(node)).json()[0]
+
     def _remove(self) -> None:
-        self.run("down", "--volumes", "--timeout=5")
+        self.run("down", "--volumes", "--remove-orphans", "--timeout=5")

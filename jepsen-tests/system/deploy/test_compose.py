@@ -25,6 +25,52 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
     for port in (7380, 7381, 7382):
         assert rig.run("curl", "-fsS", f"http://127.0.0.1:{port}/kv/a").stdout == "1"
 
+    outside = [[f"http://127.0.0.1:{port}"] for port in (7380, 7381, 7382)]
+    inside = [[f"http://node{node}:7380"] for node in NODES]
+    eventually("the published names", lambda: member_urls(rig, "node1:7380") == inside)
+    assert member_urls(rig, "198.18.77.2:7380") == inside
+    for host in ("127.0.0.1:7380", "localhost:7380", "[::1]:7380"):
+        assert member_urls(rig, host) == outside
+    assert member_urls(rig, "placeholder")[0] == outside[0] + inside[0]
+
+
+def member_urls(rig: Rig, host: str) -> list[list[str]]:
+    """Returns the URLs of each member, as listed to a client that has dialled `host`."""
+    listed = rig.run("curl", "-fsS", "-d{}", f"-HHost: {host}", "http://127.0.0.1:7380/v3/cluster/member/list")
+    return sorted(member.get("clientURLs", []) for member in listed.json()["members"])
+
+
+def test_a_node_without_its_volume_is_unhealthy_until_it_has_rejoined(rig: Rig) -> None:
+    compose = Compose(rig)
+    compose.override("services: {node3: {healthcheck: {retries: 2}}}")
+    compose.up("--build")
+    compose.cli("put", "a", "1")
+
+    # Node 1 alone cannot admit the empty node.
+    compose.run("rm", "--stop", "--force", "node2", "node3")
+    rig.run("docker", "volume", "rm", f"{compose.env['COMPOSE_PROJECT_NAME']}_data3")
+    compose.run("up", "-d", "node3")
+    eventually("an unhealthy node", lambda: compose.inspect(3)["State"]["Health"]["Status"] == "unhealthy")
+    eventually("the reason", lambda: "not a member" in compose.inspect(3)["State"]["Health"]["Log"][-1]["Output"])
+    compose.run("restart", "node1")
+    _, *check = compose.inspect(1)["Config"]["Healthcheck"]["Test"]
+    eventually("a healthy member without a quorum", lambda: compose.run("exec", "-T", "node1", *check))
+
+    compose.up()
+    compose.run("stop", "node2")
+    compose.cli("put", "b", "2", "--timeout=60s")
+    assert compose.cli("get", "a", "--endpoints=node3:7301") == "1"
+
+
+def test_the_log_explains_a_bind_mount_of_root_and_too_little_memory(rig: Rig) -> None:
+    compose = Compose(rig)
+    compose.override("services: {node1: {volumes: ['./data:/data'], restart: 'no'}, node2: {mem_limit: 128m}}")
+    compose.run("up", "-d", "--build")
+
+    eventually("the right owner", lambda: "chown 65532 /data" in compose.run("logs", "node1").stdout)
+    eventually("a warning", lambda: "memory limit is 128 MiB" in compose.run("logs", "node2").stdout)
+    assert "memory limit" not in compose.run("logs", "node3").stdout
+
 
 def test_every_fault_that_containers_know(rig: Rig) -> None:
     compose = Compose(rig)
