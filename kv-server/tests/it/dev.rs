@@ -330,3 +330,31 @@ async fn a_taken_port_leaves_nothing_behind() {
     client.refused(command, 1, &[&taken, " dev --port "]).await;
     assert!(!data.exists());
 }
+
+#[tokio::test]
+async fn dev_prints_each_new_leader_and_the_loss_of_the_majority() {
+    let client = Client::start();
+    let mut dev = Dev::start(&client, None).await;
+    let mut stopped = Vec::new();
+    while stopped.len() < 2 {
+        let line = client.line_with(&mut dev.output, " is the leader (term ").await;
+        let leader: usize = line.split(' ').nth(1).unwrap().parse().unwrap();
+        if !stopped.contains(&leader) {
+            signal("TERM", dev.nodes[leader - 1].0);
+            stopped.push(leader);
+        }
+    }
+    client.line_with(&mut dev.output, "no leader with a majority answers").await;
+    client.stop("INT", &mut dev.child).await;
+}
+
+#[tokio::test]
+async fn dev_names_the_settings_that_it_ignores() {
+    let client = Client::start();
+    let mut command = kv_server(&["dev", "--nodes", "1", "--port", &free_ports(1).to_string()]);
+    let mut child = command.env("KV_QUOTA_FILE", "missing").stdout(Stdio::piped()).spawn().unwrap();
+    let mut output = lines(child.stdout.take());
+    client.line_with(&mut output, "dev ignores KV_QUOTA_FILE").await;
+    client.line_with(&mut output, "ready: first write after ").await;
+    client.stop("INT", &mut child).await;
+}

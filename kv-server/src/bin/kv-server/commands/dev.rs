@@ -25,9 +25,9 @@ use self::folder::Folder;
 use self::http_ports::HttpPorts;
 use self::node::{Node, NodePlan};
 use super::keygen;
-use crate::config::http;
 use crate::config::settings::ConfigError;
 use crate::config::values::{self, MEMBERS_MAX};
+use crate::config::{RunConfig, http};
 use crate::process::exit::Exit;
 use crate::process::output::say;
 use crate::process::runtime;
@@ -37,6 +37,7 @@ mod audience;
 mod fixture;
 mod folder;
 mod http_ports;
+mod leader;
 mod node;
 mod readiness;
 
@@ -143,6 +144,11 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
         );
     }
 
+    warn_of_ignored_variables(audience);
+
+    let observer =
+        readiness::peer(&runtime, security.clone()).map_err(|error| Exit::Fatal(format!("{error:#}")))?;
+    let mut leaders = pin!(leader::report(&runtime, &addresses, &observer));
     let ready = async {
         if args.fixture {
             return fixture::announce(&runtime, &addresses, &urls, security).await;
@@ -195,6 +201,7 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
                     Err(problem) => say(&format!("cannot check whether the cluster serves: {problem:#}")),
                 }
             }
+            () = &mut leaders, if is_ready && !args.fixture => {}
             () = &mut patience, if !is_ready && !is_late => {
                 is_late = true;
                 audience.progress("no write was possible yet; the log files named above say why. Still waiting.");
@@ -210,6 +217,19 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
     }
     ended
     // `folder` is dropped after all nodes have stopped: a temporary folder is removed with its content.
+}
+
+/// Names the settings in the environment, which the nodes do not get: they may be meant for a real cluster, and name its
+/// data or its backups.
+fn warn_of_ignored_variables(audience: Audience) {
+    let is_set = |name: &String| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    let ignored: Vec<String> = RunConfig::environment().filter(is_set).collect();
+    if !ignored.is_empty() {
+        audience.problem(&format!(
+            "dev ignores {}: it takes only the flags in `kv-server dev --help`. For other settings, use `kv-server run`",
+            ignored.join(", ")
+        ));
+    }
 }
 
 /// Asks all nodes to stop. Kills the remaining ones after [`STOP`], or at a second signal.

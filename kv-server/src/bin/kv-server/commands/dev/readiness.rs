@@ -22,10 +22,7 @@ pub(super) async fn first_write(
     addresses: &[SocketAddr],
     security: Security,
 ) -> anyhow::Result<()> {
-    let socket =
-        UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).context("no UDP socket to ask the nodes with")?;
-    let peer = Peer::builder(runtime.clone()).security(security).start(socket);
-    let peer = peer?;
+    let peer = peer(runtime, security)?;
     let nonce = runtime.random_u128();
     let nodes: Vec<KvClient> = addresses.iter().map(|address| KvClient::new(peer.remote(*address))).collect();
     'asking: loop {
@@ -42,4 +39,11 @@ pub(super) async fn first_write(
     }
     peer.close().await;
     Ok(())
+}
+
+/// Returns a peer for requests to the nodes.
+pub(super) fn peer(runtime: &Runtime, security: Security) -> anyhow::Result<Peer> {
+    let socket =
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).context("no UDP socket to ask the nodes with")?;
+    Ok(Peer::builder(runtime.clone()).security(security).start(socket)?)
 }
