@@ -63,13 +63,17 @@ fn du_names_the_large_prefix_and_respects_rights() {
         }
         client.delete("gone/1").await.committed().unwrap();
 
-        let request = |prefix| SpaceRequest { prefix: key(prefix), limit: 2 };
+        let request = |prefix| SpaceRequest { prefix: key(prefix), limit: 2, separator: None };
         let all = client.space(request("")).await.unwrap();
         let children: Vec<_> = all.children.into_iter().map(|child| (child.key, child.used)).collect();
         let big = SpaceUse { keys: MANY, bytes: 10 * MANY, ..SpaceUse::default() };
         let gone = SpaceUse { history_versions: 2, history_bytes: 16, ..SpaceUse::default() };
         assert_eq!(children, [(key("big/"), big), (key("gone/"), gone)]);
         assert_eq!((all.total.keys, all.omitted), (MANY + 2, 2));
+
+        let other = client.space(SpaceRequest { separator: Some(b'i'), ..request("") }).await.unwrap();
+        assert_eq!((&other.children[0].key, other.children[0].used), (&key("bi"), big));
+        assert_eq!(other.separator, Some(b'i'));
 
         users::add(&client, "ann", "big/", Access::Read).await;
         users::enable(&client).await;
@@ -207,7 +211,7 @@ fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
 }
 
 async fn count(client: &Client, prefix: &str) -> u64 {
-    client.space(SpaceRequest { prefix: key(prefix), limit: 1 }).await.unwrap().total.keys
+    client.space(SpaceRequest { prefix: key(prefix), limit: 1, separator: None }).await.unwrap().total.keys
 }
 
 #[test]

@@ -12,6 +12,9 @@ pub struct SpaceRequest {
     pub prefix: Bytes,
     /// Maximum number of children in the reply.
     pub limit: u32,
+    /// Byte that ends the name of a child; `/` if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub separator: Option<u8>,
 }
 
 impl SpaceRequest {
@@ -33,6 +36,9 @@ pub struct SpaceReply {
     /// Quotas of the answering node that limit some of these keys.
     #[serde(default)]
     pub quotas: Vec<QuotaStatus>,
+    /// Separator of the request. A node of an earlier version ignores it, and returns none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub separator: Option<u8>,
 }
 
 /// Quotas of one node.
@@ -60,7 +66,7 @@ pub struct QuotaStatus {
 /// Folder or key directly below a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceChild {
-    /// Key up to and including the first `/` after the prefix, or the whole key if it has none.
+    /// Key up to and including the first separator after the prefix, or the whole key if it has none.
     pub key: Bytes,
     /// Space of its keys.
     pub used: SpaceUse,

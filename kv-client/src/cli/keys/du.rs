@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::api::{KvError, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 use kv_client::{size, terminal};
 use serde::Serialize;
 
@@ -16,12 +16,22 @@ use crate::cli::{Exit, Format};
 /// Show which prefixes take the space, largest first
 #[derive(Debug, Args)]
 pub(crate) struct Du {
-    /// Only keys that begin with PREFIX, grouped up to the next /; all keys if omitted
+    /// Only keys that begin with PREFIX, grouped up to the next separator; all keys if omitted
     #[arg(allow_hyphen_values = true)]
     prefix: Option<OsString>,
     /// Show the N largest, up to 500
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = input::number(1..=u64::from(SpaceRequest::LIMIT_MAX)))]
     limit: u64,
+    /// Character between the parts of a key, such as : or . [default: /]
+    #[arg(long, value_name = "CHAR", value_parser = separator)]
+    separator: Option<u8>,
+}
+
+fn separator(text: &str) -> anyhow::Result<u8> {
+    match text.as_bytes() {
+        [byte] => Ok(*byte),
+        _ => anyhow::bail!("must be one ASCII character"),
+    }
 }
 
 #[derive(Serialize)]
@@ -47,7 +57,13 @@ struct ChildObject<'a> {
 impl Du {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let prefix = self.prefix.map(input::bytes).unwrap_or_default();
-        let reply = match context.client.space(SpaceRequest { prefix, limit: self.limit as u32 }).await {
+        let separator = self.separator.filter(|separator| *separator != b'/');
+        let request = SpaceRequest { prefix, limit: self.limit as u32, separator };
+        let reply = match context.client.space(request).await {
+            Ok(reply) if reply.separator != separator => {
+                let reason = "the node is too old for --separator: upgrade it first".to_owned();
+                return context.refused("cannot count", &KvError::Denied { reason }.into());
+            }
             Ok(reply) => reply,
             Err(refusal) => return context.refused("cannot count", &refusal),
         };

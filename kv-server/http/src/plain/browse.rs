@@ -185,7 +185,8 @@ async fn du(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, 
     let prefix = parameters.take("prefix").unwrap_or_default();
     let limit = limit(&mut parameters)?;
     parameters.finish()?;
-    let space = gateway.node.space(gateway.context(), SpaceRequest { prefix, limit }).await?;
+    let space =
+        gateway.node.space(gateway.context(), SpaceRequest { prefix, limit, separator: None }).await?;
     Ok(reply::json(StatusCode::OK, &folders::SpaceObject::new(&space)))
 }
 

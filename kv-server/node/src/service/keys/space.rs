@@ -82,6 +82,7 @@ async fn count(running: Running, request: SpaceRequest, deadline: Instant) -> Re
 
     let mut ranking = Ranking {
         prefix_size: request.prefix.len(),
+        separator: request.separator,
         limit: request.limit.min(SpaceRequest::LIMIT_MAX) as usize,
         ..Ranking::default()
     };
@@ -102,6 +103,7 @@ async fn count(running: Running, request: SpaceRequest, deadline: Instant) -> Re
 #[derive(Default)]
 struct Ranking {
     prefix_size: usize,
+    separator: Option<u8>,
     limit: usize,
     open: Option<SpaceChild>,
     largest: BTreeMap<(Reverse<u64>, Bytes), SpaceUse>,
@@ -120,8 +122,9 @@ impl Ranking {
         self.total += used;
 
         let key = &row[1..];
-        let slash = key[self.prefix_size..].iter().position(|byte| *byte == b'/');
-        let name = slash.map_or(key, |slash| &key[..=self.prefix_size + slash]);
+        let separator = self.separator.unwrap_or(b'/');
+        let end = key[self.prefix_size..].iter().position(|byte| *byte == separator);
+        let name = end.map_or(key, |end| &key[..=self.prefix_size + end]);
         match &mut self.open {
             Some(child) if child.key == name => child.used += used,
             _ => {
@@ -143,6 +146,13 @@ impl Ranking {
     fn finish(mut self, revision: u64) -> SpaceReply {
         self.close();
         let children = self.largest.into_iter().map(|((_, key), used)| SpaceChild { key, used }).collect();
-        SpaceReply { revision, total: self.total, children, omitted: self.omitted, quotas: Vec::new() }
+        SpaceReply {
+            revision,
+            total: self.total,
+            children,
+            omitted: self.omitted,
+            quotas: Vec::new(),
+            separator: self.separator,
+        }
     }
 }
