@@ -43,6 +43,8 @@ pub(crate) struct Options {
     pub(crate) columns: Columns,
     /// Numbers of the documents to read, from 1. If there are none, the file must have only one.
     pub(crate) documents: Vec<usize>,
+    /// True if each item of a list becomes a key.
+    pub(crate) splits_lists: bool,
     /// Memory that is left, after the bytes of the file were charged.
     pub(crate) budget: Budget,
 }
@@ -95,7 +97,10 @@ fn parse(
     }
     let has_documents = matches!(format, FileFormat::Yaml | FileFormat::Properties);
     ensure!(has_documents || documents.is_empty(), "--document is for YAML and .properties only");
+    let has_lists = matches!(format, FileFormat::Json | FileFormat::Yaml | FileFormat::Toml);
+    ensure!(has_lists || !options.splits_lists, "--split-lists is for JSON objects, YAML and TOML only");
     let mut content = Content::for_file(text.len(), budget);
+    content.splits_lists = options.splits_lists;
     if text.trim().is_empty() {
         // These programs print something even if they find no keys.
         let is_export = matches!(format, FileFormat::Consul | FileFormat::Etcd);

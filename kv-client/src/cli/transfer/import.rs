@@ -62,6 +62,9 @@ pub(crate) struct Import {
     /// YAML and .properties: numbers of the documents to read, from 1. A later one overrides the keys of earlier ones
     #[arg(long, value_name = "N,..", value_delimiter = ',')]
     document: Vec<usize>,
+    /// JSON, YAML and TOML: make a key of each item of a list, as in servers/0/url [default: one key with the list as JSON]
+    #[arg(long)]
+    split_lists: bool,
     /// Encoding of a file that is neither UTF-8 nor UTF-16
     #[arg(long, value_enum)]
     encoding: Option<Encoding>,
@@ -165,6 +168,7 @@ impl Import {
                 encoding: self.encoding,
                 columns,
                 documents: self.document.clone(),
+                splits_lists: self.split_lists,
                 budget,
             };
             formats::read(&self.file, bytes, &options)?

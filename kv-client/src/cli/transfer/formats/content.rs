@@ -49,11 +49,20 @@ pub(crate) struct Content {
     size: u64,
     size_max: u64,
     pub(crate) budget: Budget,
+    /// True if each item of a list becomes a key.
+    pub(super) splits_lists: bool,
 }
 
 impl Content {
     pub(super) fn new(budget: Budget) -> Self {
-        Self { pairs: Vec::new(), notes: Vec::new(), size: 0, size_max: SIZE_MAX, budget }
+        Self {
+            pairs: Vec::new(),
+            notes: Vec::new(),
+            size: 0,
+            size_max: SIZE_MAX,
+            budget,
+            splits_lists: false,
+        }
     }
 
     /// Returns the content for a file of `size` bytes. A small file cannot make it fill the memory.

@@ -410,3 +410,17 @@ fn links_are_followed_only_inside_the_folder() {
         fs::remove_file(root.join("link")).unwrap();
     }
 }
+
+#[test]
+fn lists_become_keys_on_request() {
+    let options = Options { splits_lists: true, ..Options::default() };
+    for (name, text) in [
+        ("a.json", r#"{"a": [{"url": "x"}, [1, 2]], "b": []}"#),
+        ("a.yaml", "a:\n  - url: x\n  - [1, 2]\nb: []\n"),
+        ("a.toml", "a = [{url = 'x'}, [1, 2]]\nb = []\n"),
+    ] {
+        assert_eq!(pairs_by(name, text, &options).unwrap(), ["a/0/url=x", "a/1/0=1", "a/1/1=2", "b=[]"]);
+        assert_eq!(pairs(name, text).unwrap().len(), 2);
+    }
+    assert!(pairs_by("a.env", "a=1", &options).unwrap_err().contains("--split-lists"));
+}

@@ -90,6 +90,13 @@ pub(super) fn flatten(path: &str, member: &Member<'_>, content: &mut Content) ->
             key.push('/');
             members.iter().try_for_each(|member| flatten(&key, member, content))
         }
+        Kind::List(items) if content.splits_lists && !items.is_empty() => {
+            key.push('/');
+            for (index, item) in items.iter().enumerate() {
+                flatten(&key, &Member { name: index.to_string().into(), node: item.clone() }, content)?;
+            }
+            Ok(())
+        }
         _ => content.add(Pair::new(node.line, key, node.value()?)),
     }
 }
