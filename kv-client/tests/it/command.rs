@@ -185,7 +185,9 @@ async fn put_get_cas_delete_as_typed() {
     let get = real.run(&["get", "greeting"]).await;
     assert_eq!((get.code, get.text()), (Some(0), "hello\n"));
     assert_eq!(real.run(&["cas", "greeting", "hello", "bye", "-q"]).await.text(), "");
-    real.run(&["cas", "greeting", "hello", "again"]).await.says(4, "the condition failed");
+    let failed = real.run(&["cas", "greeting", "hello", "again"]).await;
+    failed.says(4, "the condition failed");
+    failed.says(4, "the value differs");
     let missing = real.run(&["get", "nothing"]).await;
     missing.says(3, "key `nothing` not found");
     assert_eq!(missing.text(), "");

@@ -46,18 +46,6 @@ impl WriteResult {
     }
 }
 
-/// Reads the request, executes it, and prints the outcome.
-pub(crate) async fn run<R: Into<Request>>(
-    read: impl FnOnce() -> Result<R, Exit>,
-    trace: TraceFlag,
-    context: &Context,
-) -> Exit {
-    match execute(read, trace, context).await {
-        Ok((ended, trace)) => tell(&ended.outcome, trace, context),
-        Err(exit) => exit,
-    }
-}
-
 /// Reads the request and executes it. Returns its outcome and the id of its trace.
 pub(crate) async fn execute<R: Into<Request>>(
     read: impl FnOnce() -> Result<R, Exit>,

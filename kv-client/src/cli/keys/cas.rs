@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _};
 use kv_client::api::{Expect, WriteOp};
+use kv_client::{Outcome, Reason};
 
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
@@ -41,7 +42,23 @@ pub(crate) struct Cas {
 impl Cas {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let trace = self.trace;
-        write::run(|| self.op(), trace, context).await
+        let expects_value = !self.absent && self.rev.is_none();
+        let (outcome, trace) = match write::execute(|| self.op(), trace, context).await {
+            Ok((ended, trace)) => (ended.outcome, trace),
+            Err(exit) => return exit,
+        };
+
+        // The outcome does not say what was compared.
+        let sentence = match outcome {
+            Outcome::NotCommitted(Reason::ConditionFailed {
+                revision, mod_revision: Some(written), ..
+            }) if expects_value => format!(
+                "not committed: the condition failed at revision {revision}: \
+                 the value differs from the expected one (last written at {written})"
+            ),
+            _ => write::sentence(&outcome, context),
+        };
+        write::tell_as(&outcome, &write::object(&outcome, context).traced(trace), &sentence, context)
     }
 
     fn op(self) -> Result<WriteOp, Exit> {
