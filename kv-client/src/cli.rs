@@ -359,7 +359,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
 }
 
 /// Addresses on which `kv-server dev` listens.
-const ENDPOINTS_DEFAULT: &str = "127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303";
+const ENDPOINTS_DEFAULT: &str = kv_client::settings_file::ENDPOINTS_DEFAULT;
 /// Time without an answer from any node after which the user is told.
 const SILENCE: Duration = Duration::from_millis(500);
 const EXIT_CODES: &str = "\

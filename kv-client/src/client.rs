@@ -38,6 +38,7 @@ use crate::api::{
 };
 use crate::compat::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::endpoint::{Endpoint, NoNames};
+use crate::into_bytes::IntoBytes;
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
 use crate::request::inner::{Inner, Parts};
 use crate::request::ledger::{Ledger, Retry};
@@ -124,18 +125,23 @@ impl Client {
     }
 
     /// Sets a key, whether it exists or not.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Outcome {
-        self.write(WriteOp::Put { key: key.into(), value: value.into() }).await
+    pub async fn put<K, V>(&self, key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Outcome {
+        self.write(WriteOp::Put { key: key.into_bytes(), value: value.into_bytes() }).await
     }
 
     /// Removes a key. The outcome contains whether it existed.
-    pub async fn delete(&self, key: impl Into<Bytes>) -> Outcome {
-        self.write(WriteOp::Delete { key: key.into() }).await
+    pub async fn delete<K>(&self, key: impl IntoBytes<K>) -> Outcome {
+        self.write(WriteOp::Delete { key: key.into_bytes() }).await
     }
 
     /// Sets a key if the condition holds.
-    pub async fn cas(&self, key: impl Into<Bytes>, expect: Expect, value: impl Into<Bytes>) -> Outcome {
-        self.write(WriteOp::Cas { key: key.into(), expect, value: value.into() }).await
+    pub async fn cas<K, V>(
+        &self,
+        key: impl IntoBytes<K>,
+        expect: Expect,
+        value: impl IntoBytes<V>,
+    ) -> Outcome {
+        self.write(WriteOp::Cas { key: key.into_bytes(), expect, value: value.into_bytes() }).await
     }
 
     /// Writes exactly once, however often the request has to be sent.
@@ -205,16 +211,16 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the read was not served in time. The result is never stale.
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<GetReply, Refusal> {
-        self.get_with(key.into(), Consistency::Linearizable).await
+    pub async fn get<K>(&self, key: impl IntoBytes<K>) -> Result<GetReply, Refusal> {
+        self.get_with(key.into_bytes(), Consistency::Linearizable).await
     }
 
     /// Reads a key from the state that one node has applied. The result contains its maximum age.
     ///
     /// # Errors
     /// Fails if no node answered in time.
-    pub async fn get_stale(&self, key: impl Into<Bytes>) -> Result<GetReply, Refusal> {
-        self.get_with(key.into(), Consistency::Stale).await
+    pub async fn get_stale<K>(&self, key: impl IntoBytes<K>) -> Result<GetReply, Refusal> {
+        self.get_with(key.into_bytes(), Consistency::Stale).await
     }
 
     /// Changes the membership or the leader.

@@ -3,6 +3,7 @@
 //! Only this module uses the system's clock, tasks and resolver. A simulated program uses
 //! [`Client::builder`].
 
+pub(crate) mod environment;
 pub(crate) mod key_source;
 pub(crate) mod user_key;
 
@@ -22,8 +23,10 @@ use rpc_core::peer::Peer;
 use rpc_core::runtime::BoxFuture;
 use rpc_core::security::Security;
 
+use self::environment::SettingsError;
 use self::key_source::KeySource;
 use crate::client::{Client, TIMEOUT_DEFAULT};
+use crate::console::settings_file;
 use crate::endpoint::{BadEndpoint, Endpoint};
 use crate::outcome::Refusal;
 
@@ -34,6 +37,7 @@ pub struct Connect {
     endpoints: Result<Vec<Endpoint>, BadEndpoint>,
     key_file: Option<PathBuf>,
     timeout: Duration,
+    settings_error: Option<SettingsError>,
 }
 
 /// Maximum number of open requests of a client created with [`Client::connect`], including those of watches.
@@ -42,7 +46,8 @@ pub const CALLS_MAX: u32 = 8_192;
 
 impl Client {
     /// Connects to a cluster through the nodes at `endpoints` (`host:port`); one reachable node is
-    /// sufficient. Must be awaited in a tokio runtime with timers and I/O.
+    /// sufficient. Must be awaited in a tokio runtime with timers and I/O. It reads neither the environment nor a
+    /// settings file; [`Client::from_env`] does.
     ///
     /// ```no_run
     /// # async fn connect() -> Result<(), Box<dyn std::error::Error>> {
@@ -56,7 +61,23 @@ impl Client {
     /// ```
     pub fn connect<E: AsRef<str>>(endpoints: impl IntoIterator<Item = E>) -> Connect {
         let endpoints = endpoints.into_iter().map(|endpoint| endpoint.as_ref().trim().parse()).collect();
-        Connect { endpoints, key_file: None, timeout: TIMEOUT_DEFAULT }
+        Connect { endpoints, key_file: None, timeout: TIMEOUT_DEFAULT, settings_error: None }
+    }
+
+    /// As [`Client::connect`], with the settings that the command `kv-client` would use.
+    ///
+    /// `KV_ENDPOINTS`, `KV_KEY_FILE` and `KV_TIMEOUT` override the settings file. That is the file in `KV_CLIENT_CONFIG`,
+    /// or else `~/.config/kv/client.toml` or `/etc/kv/client.toml`. The default endpoints are those of `kv-server dev`.
+    pub fn from_env() -> Connect {
+        let settings = environment::settings(|name| std::env::var_os(name), settings_file::find_default());
+        let settings_error = settings.as_ref().err().cloned();
+        let settings = settings.unwrap_or_default();
+        Connect {
+            endpoints: Ok(settings.endpoints.unwrap_or_default()),
+            key_file: settings.key_file,
+            timeout: settings.timeout.unwrap_or(TIMEOUT_DEFAULT),
+            settings_error,
+        }
     }
 }
 
@@ -75,6 +96,9 @@ impl Connect {
     }
 
     async fn open(self) -> Result<Client, ConnectError> {
+        if let Some(error) = self.settings_error {
+            return Err(ConnectError::Settings(error));
+        }
         let endpoints = self.endpoints.map_err(ConnectError::Endpoint)?;
         if endpoints.is_empty() {
             return Err(ConnectError::NoEndpoint);
@@ -131,6 +155,8 @@ pub enum ConnectError {
     Socket(io::Error),
     /// No node answered in time.
     Unreachable(Refusal),
+    /// A variable or the settings file of [`Client::from_env`] cannot be used.
+    Settings(SettingsError),
 }
 
 impl fmt::Display for ConnectError {
@@ -139,6 +165,7 @@ impl fmt::Display for ConnectError {
             Self::NoEndpoint => f.write_str("no endpoints given"),
             Self::Endpoint(error) => error.fmt(f),
             Self::KeyFile(error) => error.fmt(f),
+            Self::Settings(error) => error.fmt(f),
             Self::NoRuntime => f.write_str("no tokio runtime: call it within `#[tokio::main]`"),
             Self::Socket(error) => write!(f, "no UDP socket: {error}"),
             Self::Unreachable(refusal) => write!(f, "not connected: {refusal}"),

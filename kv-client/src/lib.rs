@@ -3,7 +3,7 @@
 //! settles it)*.
 //!
 //! Modules, each of which uses only earlier ones:
-//! - `plant`, `endpoint`: planted bugs, and addresses of nodes
+//! - `plant`, `endpoint`, `into_bytes`: planted bugs, addresses of nodes, and keys as arguments
 //! - `api`: the contract with the server
 //! - `token`, `outcome`: the name of a write, and its outcomes
 //! - `console`: text for people, which the commands `kv-client` and `kv-server` share
@@ -29,6 +29,7 @@ mod connect;
 mod console;
 mod endpoint;
 pub mod flows;
+mod into_bytes;
 mod outcome;
 pub mod plant;
 mod recipes;
@@ -42,6 +43,7 @@ pub use client::store::{Changes, CommitOutcome};
 pub use client::watch::Watch;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
 pub use compat::local::{LocalAnswer, LocalCall, LocalNode};
+pub use connect::environment::SettingsError;
 #[doc(hidden)]
 pub use connect::key_source::KeySource;
 pub use connect::user_key::{Key, UserKey};
@@ -52,6 +54,7 @@ pub use console::{calendar, load, memory, period, settings_file, shell, size, su
 #[doc(hidden)]
 pub use console::{log_fields, point};
 pub use endpoint::{BadEndpoint, Endpoint, NoNames};
+pub use into_bytes::IntoBytes;
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;

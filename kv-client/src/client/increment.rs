@@ -3,12 +3,11 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
-
 use super::commit::Commit;
 use super::store::{CommitOptions, Settled};
 use crate::api::{Increment, Increments, Performed, Transaction};
 use crate::client::{Client, Write};
+use crate::into_bytes::IntoBytes;
 use crate::outcome::WriteError;
 
 /// Result of [`Client::increment`].
@@ -40,7 +39,7 @@ impl Client {
     /// # Errors
     /// [`WriteError::NotCommitted`] for the reasons of any write, or if the value or the sum is not an `i64`. After
     /// [`WriteError::Unknown`], [resolve](Client::resolve) the token: a second increment could count twice.
-    pub async fn increment(&self, key: impl Into<Bytes>, by: i64) -> Result<Incremented, WriteError> {
+    pub async fn increment<K>(&self, key: impl IntoBytes<K>, by: i64) -> Result<Incremented, WriteError> {
         self.increment_with(Increment::new(key, by)).await
     }
 
@@ -66,7 +65,7 @@ impl Client {
 impl<'a> Commit<'a> {
     /// Adds an [increment](Client::increment) after the operations in `then`. A transaction can have 16, and each counts
     /// as two operations. If one is refused, the whole transaction is not committed.
-    pub fn increment(self, key: impl Into<Bytes>, by: i64) -> Counting<'a> {
+    pub fn increment<K>(self, key: impl IntoBytes<K>, by: i64) -> Counting<'a> {
         self.increment_with(Increment::new(key, by))
     }
 
@@ -91,7 +90,7 @@ pub struct Counting<'a>(Commit<'a>);
 
 impl Counting<'_> {
     /// Adds an increment of another key.
-    pub fn increment(self, key: impl Into<Bytes>, by: i64) -> Self {
+    pub fn increment<K>(self, key: impl IntoBytes<K>, by: i64) -> Self {
         self.0.increment(key, by)
     }
 

@@ -9,6 +9,7 @@ use super::queue::{AcquireError, Candidate, Queue};
 use crate::api::{Attach, Condition, Item, KeyRange, KvError, Wanted};
 use crate::client::Client;
 use crate::client::store::Changes;
+use crate::into_bytes::IntoBytes;
 use crate::outcome::{Refusal, WriteError};
 
 /// Election with a name. One candidate at a time leads, with a value that all clients can read.
@@ -50,8 +51,8 @@ pub struct Leaders {
 
 impl Election {
     /// Creates an election. Its keys in the store are `NAME/<lease id in hexadecimal>`.
-    pub fn new(client: &Client, name: impl Into<Bytes>) -> Self {
-        Self { queue: Queue::new(client, name.into()) }
+    pub fn new<K>(client: &Client, name: impl IntoBytes<K>) -> Self {
+        Self { queue: Queue::new(client, name.into_bytes()) }
     }
 
     /// Sets the time to live of the leases. Default: [`TTL_DEFAULT`](crate::TTL_DEFAULT).
@@ -65,8 +66,8 @@ impl Election {
     ///
     /// # Errors
     /// Fails if a request is refused, or if no node answers for two thirds of the lease's time to live.
-    pub async fn campaign(&self, value: impl Into<Bytes>) -> Result<Lead, AcquireError> {
-        let candidate = self.queue.take(value.into()).await?;
+    pub async fn campaign<V>(&self, value: impl IntoBytes<V>) -> Result<Lead, AcquireError> {
+        let candidate = self.queue.take(value.into_bytes()).await?;
         Ok(Lead { candidate })
     }
 
@@ -110,8 +111,8 @@ impl Lead {
     ///
     /// # Errors
     /// Fails if the value is not known to be written. After a failed condition, this client no longer leads.
-    pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), WriteError> {
-        let proclaim = self.candidate.candidacy().update(value.into(), Attach::Keep);
+    pub async fn proclaim<V>(&self, value: impl IntoBytes<V>) -> Result<(), WriteError> {
+        let proclaim = self.candidate.candidacy().update(value.into_bytes(), Attach::Keep);
         self.candidate.client().commit(proclaim).await.committed().map(drop)
     }
 

@@ -9,6 +9,7 @@ use super::lease::KeptLease;
 use super::queue::{AcquireError, Candidate, Queue};
 use crate::api::{Condition, Item};
 use crate::client::Client;
+use crate::into_bytes::IntoBytes;
 use crate::outcome::{Refusal, WriteError};
 
 /// Lock with a name. One client at a time holds it.
@@ -44,8 +45,8 @@ pub struct HeldLock {
 
 impl Lock {
     /// Creates a lock. Its keys in the store are `NAME/<lease id in hexadecimal>`.
-    pub fn new(client: &Client, name: impl Into<Bytes>) -> Self {
-        Self { queue: Queue::new(client, name.into()), value: Bytes::new() }
+    pub fn new<K>(client: &Client, name: impl IntoBytes<K>) -> Self {
+        Self { queue: Queue::new(client, name.into_bytes()), value: Bytes::new() }
     }
 
     /// Sets the time to live of the leases. Default: [`TTL_DEFAULT`](crate::TTL_DEFAULT).
@@ -56,8 +57,8 @@ impl Lock {
 
     /// Sets the value of the keys, for example a description of this client. The default is empty.
     #[must_use]
-    pub fn value(self, value: impl Into<Bytes>) -> Self {
-        Self { value: value.into(), ..self }
+    pub fn value<V>(self, value: impl IntoBytes<V>) -> Self {
+        Self { value: value.into_bytes(), ..self }
     }
 
     /// Makes a wait fail as soon as no node answers within the client's timeout. By default, it continues as

@@ -95,3 +95,25 @@ async fn an_error_of_a_write_keeps_not_committed_and_unknown_apart() {
     table.heal();
     client.resolve(token).await.unwrap();
 }
+
+#[tokio::test]
+async fn keys_may_be_borrowed_owned_or_generic() {
+    async fn generic(client: &Client, key: impl Into<bytes::Bytes>) -> bool {
+        client.get(key).await.unwrap().value.is_some()
+    }
+    let node = start(&Table::new(4), Security::insecure());
+    let client = Client::connect([node.local_addr().to_string()]).await.unwrap();
+    let key = String::from("k");
+    client.put(&key, &key).await.committed().unwrap();
+    for reply in [
+        client.get(&key).await,
+        client.get(&key.as_str()).await,
+        client.get(&key.as_bytes()).await,
+        client.get(&Vec::from("k")).await,
+        client.get(&bytes::Bytes::from("k")).await,
+        client.get(b"k").await,
+    ] {
+        assert_eq!(reply.unwrap().value.unwrap().value, "k");
+    }
+    assert!(generic(&client, key).await);
+}

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::api::leases::lease::check_ttl;
 use crate::api::{Attach, CommitAnswer, CommitRequest, Denial, KvError, Operation, Terms, Transaction};
+use crate::into_bytes::IntoBytes;
 
 /// Addition to the number in a key, with optional bounds and a time to live.
 ///
@@ -36,8 +37,8 @@ pub struct Increment {
 
 impl Increment {
     /// Creates an increment without bounds. A negative `by` subtracts.
-    pub fn new(key: impl Into<Bytes>, by: i64) -> Self {
-        Self { key: key.into(), by, min: None, max: None, ttl_ms: None }
+    pub fn new<K>(key: impl IntoBytes<K>, by: i64) -> Self {
+        Self { key: key.into_bytes(), by, min: None, max: None, ttl_ms: None }
     }
 
     /// Requires that the sum is at least `min`.

@@ -5,6 +5,7 @@ use raft_types::Consistency;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Hint, KEY_SIZE_MAX, KvError, Limited};
+use crate::into_bytes::IntoBytes;
 
 /// Request to read a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,15 +49,15 @@ pub struct KeyRange {
 
 impl KeyRange {
     /// Returns the range that contains exactly one key.
-    pub fn of_key(key: impl Into<Bytes>) -> Self {
-        let from = key.into();
+    pub fn of_key<K>(key: impl IntoBytes<K>) -> Self {
+        let from = key.into_bytes();
         let to = [from.as_ref(), &[0]].concat().into();
         Self { from, to: Some(to) }
     }
 
     /// Returns the range of all keys that begin with `prefix`.
-    pub fn of_prefix(prefix: impl Into<Bytes>) -> Self {
-        let from = prefix.into();
+    pub fn of_prefix<K>(prefix: impl IntoBytes<K>) -> Self {
+        let from = prefix.into_bytes();
         // The range ends at the next greater prefix. A byte 0xff cannot be increased.
         let last = from.iter().rposition(|byte| *byte != 0xff);
         let to = last.map(|last| {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Hint, Item, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, Terms, check_key};
+use crate::into_bytes::IntoBytes;
 
 /// Transaction. If all conditions hold, it performs the operations in `then`, and otherwise those in
 /// `otherwise`. Without `otherwise`, a false condition makes the transaction *not committed*.
@@ -421,34 +422,34 @@ impl Total {
 
 impl Condition {
     /// Requires that the key does not exist.
-    pub fn absent(key: impl Into<Bytes>) -> Self {
+    pub fn absent<K>(key: impl IntoBytes<K>) -> Self {
         Self::equal(key, Test::Created(0))
     }
 
     /// Requires that a property of the key has exactly this value.
-    pub fn equal(key: impl Into<Bytes>, test: Test) -> Self {
-        Self { key: key.into(), relation: Relation::Equal, test }
+    pub fn equal<K>(key: impl IntoBytes<K>, test: Test) -> Self {
+        Self { key: key.into_bytes(), relation: Relation::Equal, test }
     }
 }
 
 impl Operation {
     /// Creates an operation that reads one key.
-    pub fn get(key: impl Into<Bytes>) -> Self {
+    pub fn get<K>(key: impl IntoBytes<K>) -> Self {
         Self::Get { keys: KeyRange::of_key(key), limit: 1 }
     }
 
     /// Creates an operation that sets a key, which then belongs to no lease.
-    pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
+    pub fn put<K, V>(key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Self {
         Self::put_with(key, value, Attach::None)
     }
 
     /// Creates an operation that sets a key and its lease.
-    pub fn put_with(key: impl Into<Bytes>, value: impl Into<Bytes>, lease: Attach) -> Self {
-        Self::Put { key: key.into(), value: value.into(), lease }
+    pub fn put_with<K, V>(key: impl IntoBytes<K>, value: impl IntoBytes<V>, lease: Attach) -> Self {
+        Self::Put { key: key.into_bytes(), value: value.into_bytes(), lease }
     }
 
     /// Creates an operation that removes one key.
-    pub fn delete(key: impl Into<Bytes>) -> Self {
+    pub fn delete<K>(key: impl IntoBytes<K>) -> Self {
         Self::Delete { keys: KeyRange::of_key(key) }
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Hint, KEY_SIZE_MAX, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, VALUE_SIZE_MAX};
+use crate::into_bytes::IntoBytes;
 
 /// Request to write exactly once, however often it is sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,22 +81,22 @@ pub struct Txn {
 impl Txn {
     /// Adds a condition on the current state of `key`.
     #[must_use]
-    pub fn when(mut self, key: impl Into<Bytes>, expect: Expect) -> Self {
-        self.conditions.push((key.into(), expect));
+    pub fn when<K>(mut self, key: impl IntoBytes<K>, expect: Expect) -> Self {
+        self.conditions.push((key.into_bytes(), expect));
         self
     }
 
     /// Adds a change that sets a key.
     #[must_use]
-    pub fn put(mut self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
-        self.changes.push((key.into(), Some(value.into())));
+    pub fn put<K, V>(mut self, key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Self {
+        self.changes.push((key.into_bytes(), Some(value.into_bytes())));
         self
     }
 
     /// Adds a change that removes a key, if it exists.
     #[must_use]
-    pub fn delete(mut self, key: impl Into<Bytes>) -> Self {
-        self.changes.push((key.into(), None));
+    pub fn delete<K>(mut self, key: impl IntoBytes<K>) -> Self {
+        self.changes.push((key.into_bytes(), None));
         self
     }
 

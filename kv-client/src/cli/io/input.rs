@@ -15,7 +15,8 @@ use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use clap::builder::{PossibleValue, TypedValueParser};
 use kv_client::api::{TTL_MS_MAX, TTL_MS_MIN, VALUE_SIZE_MAX};
-use kv_client::{BadEndpoint, Endpoint, KeySource, period};
+pub(crate) use kv_client::settings_file::trim;
+use kv_client::{Endpoint, KeySource, period, settings_file};
 use rpc_core::driver::text_file;
 
 use crate::cli::Exit;
@@ -42,11 +43,6 @@ impl<P: TypedValueParser> TypedValueParser for Trimmed<P> {
     }
 }
 
-/// Removes the surrounding white space and a byte-order mark, which values from files often have.
-pub(crate) fn trim(text: &str) -> &str {
-    text.trim_matches(|character: char| character.is_whitespace() || character == '\u{feff}')
-}
-
 /// Returns a parser of whole numbers in `range`.
 pub(crate) fn number<T>(
     range: RangeInclusive<T>,
@@ -68,24 +64,7 @@ impl FromStr for Endpoints {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let items: Vec<&str> = text.split(',').map(trim).filter(|item| !item.is_empty()).collect();
-        if items.is_empty() {
-            bail!("must have at least one HOST:PORT");
-        }
-        if items.iter().any(|item| item.contains(|it: char| it == ';' || it.is_whitespace())) {
-            bail!("must have commas between the addresses");
-        }
-        if items.iter().any(|item| item.matches(':').count() > 1 && !item.contains(['[', '/'])) {
-            bail!("must have IPv6 addresses in brackets, as in [::1]:7301");
-        }
-        if items.iter().any(|item| item.starts_with("http://") || item.starts_with("https://")) {
-            bail!(
-                "must be HOST:PORT of the nodes' UDP ports, as in kv1:7301, or those of their peer URLs under etcd's flags. \
-                 A URL with http:// or https:// is for etcdctl and curl"
-            );
-        }
-        let endpoints: Result<_, BadEndpoint> = items.into_iter().map(str::parse).collect();
-        Ok(Self(endpoints?))
+        Ok(Self(settings_file::endpoints(text)?))
     }
 }
 
@@ -96,11 +75,7 @@ pub(crate) fn any_duration(text: &str) -> anyhow::Result<Duration> {
 
 /// Reads a time to wait or to run.
 pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
-    let duration = any_duration(text)?;
-    if duration.is_zero() || duration > DURATION_MAX {
-        bail!("must be more than 0 and at most 24h");
-    }
-    Ok(duration)
+    Ok(settings_file::timeout(text)?)
 }
 
 /// Reads the time to live of a lease.
@@ -202,9 +177,6 @@ fn read(source: impl Read, name: &str) -> Result<Bytes, Exit> {
     }
     Ok(value.into())
 }
-
-/// Maximum timeout.
-const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]
 mod tests {

@@ -20,6 +20,7 @@ use crate::flows::once::Once;
 use crate::flows::outcome::{AttemptError, FlowError, FlowOutcome, StepError};
 use crate::flows::start;
 use crate::flows::state::record::{FlowEnd, encode};
+use crate::into_bytes::IntoBytes;
 
 /// Running flow, as its function sees it.
 ///
@@ -119,8 +120,8 @@ impl Flow {
     /// Waits until a key exists in the store, and returns its value. A key that is removed again may be missed.
     ///
     /// A flow that only waits leaves its worker after a second. Its function runs again later.
-    pub async fn wait_for(&self, name: impl Into<String>, key: impl Into<Bytes>) -> Bytes {
-        let (name, key) = (name.into(), key.into());
+    pub async fn wait_for<K>(&self, name: impl Into<String>, key: impl IntoBytes<K>) -> Bytes {
+        let (name, key) = (name.into(), key.into_bytes());
         if let Err(error) = check_key(&key) {
             return self.pass.stuck(&name, error.to_string()).await;
         }
