@@ -28,6 +28,7 @@ use rpc_core::security::Security;
 use rpc_core::sim::SimSocket;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use self::leadership::Terms;
 use crate::plan::{Fault, FaultKind, HEALTHY, Who};
 
 /// Running cluster. Clones are handles to the same cluster.
@@ -89,6 +90,11 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     /// Returns the times without a leader, as start and end; `None` if the cluster does not measure them.
     fn leaderless(&self) -> impl Future<Output = Option<Vec<(Instant, Instant)>>> + Send {
         std::future::ready(None)
+    }
+
+    /// Returns the leaders so far; `None` if the cluster does not record them, so that its nodes must be asked.
+    fn terms(&self) -> Option<Terms> {
+        None
     }
 
     /// Returns the nodes that ended on their own, which is never allowed, with the reasons.

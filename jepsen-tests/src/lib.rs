@@ -5,6 +5,7 @@
 //! Neither depends on the store: the checkers accept any history in a format that [`history`] reads.
 
 pub mod checker;
+pub mod chronicle;
 pub mod cluster;
 pub mod history;
 pub mod invariants;

@@ -94,6 +94,7 @@ async fn play(mut operator: Operator) -> Result<Run, String> {
     }
 
     Ok(Run {
+        chronicle: None,
         acknowledged: operator.ledger.answer_count(),
         history: operator.recorder.finish(),
         faults: operator.effects,

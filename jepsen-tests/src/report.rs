@@ -4,12 +4,16 @@
 //! It depends only on the files of a run (history, plan, summary), so it can be built again from a folder.
 
 mod chart;
+mod nodes;
 mod page;
 mod svg;
 mod timeline;
 
+use serde::Deserialize as _;
 use serde_json::Value;
 
+use crate::checker::{self, HistoryVerdict, effects};
+use crate::chronicle::Chronicle;
 use crate::history::History;
 
 /// Facts about a run that are not in its history.
@@ -27,6 +31,10 @@ pub struct Facts {
     pub absent: Vec<String>,
     /// Command that repeats the run.
     pub repeat: String,
+    /// Number of operations that the verdict is about.
+    pub operations: Option<u64>,
+    /// States of the nodes and effects of the faults.
+    pub chronicle: Chronicle,
 }
 
 impl Facts {
@@ -57,7 +65,31 @@ impl Facts {
                 value => setup.push((label.to_owned(), value.to_string())),
             }
         }
-        Self { verdict, sentence, setup, faults, absent, repeat: text("repeat") }
+        let operations = summary["operations"].as_u64();
+        let chronicle = Chronicle::deserialize(&summary["chronicle"]).unwrap_or_default();
+        Self { verdict, sentence, setup, faults, absent, repeat: text("repeat"), operations, chronicle }
+    }
+
+    /// Replaces the verdict *passed* unless `history` earns it, and returns whether it did. The history in a folder may
+    /// have been edited, truncated, or overwritten by another run.
+    pub fn revoke_pass(&mut self, history: &History) -> bool {
+        if self.verdict != "passed" {
+            return false;
+        }
+        let judgement = checker::judge(history, checker::STEPS_MAX);
+        let is_same = self.operations == Some(history.operations.len() as u64) && judgement.witness.is_some();
+        let (verdict, sentence) = match (judgement.verdict(), effects::check(history)) {
+            (HistoryVerdict::Violation(violation), _) => {
+                ("failed", format!("FAILED: the history is not linearizable: {violation}"))
+            }
+            (_, Err(why)) => ("failed", format!("FAILED: wrong effects: {why}")),
+            (HistoryVerdict::Undecided { why }, _) => ("void", format!("void, a check is undecided: {why}")),
+            _ if !is_same => ("void", "void, this is not the history that the run checked".to_owned()),
+            _ => return false,
+        };
+        verdict.clone_into(&mut self.verdict);
+        self.sentence = sentence;
+        true
     }
 }
 
@@ -116,6 +148,7 @@ mod tests {
             faults: vec![("partition".to_owned(), 1)],
             absent: vec!["kill".to_owned()],
             repeat: "jepsen-tests sim --seed 7".to_owned(),
+            ..Facts::default()
         };
         html(&facts, &History { operations, nemeses: vec![cut], ..History::default() })
     }

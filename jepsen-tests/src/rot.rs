@@ -104,6 +104,7 @@ impl Story {
         self.nodes.clock.sleep_until(begun + Coverage::SEED.duration).await;
 
         Ok(Run {
+            chronicle: None,
             acknowledged: self.recorder.acknowledged(),
             history: self.recorder.finish(),
             faults: [(FaultKind::Flip, self.fault_count)].into(),

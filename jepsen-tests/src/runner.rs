@@ -2,6 +2,7 @@
 //! and concludes with a verdict.
 
 mod faults;
+mod leaders;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,6 +21,7 @@ use self::faults::Faults;
 use crate::checker::leasing::Delays;
 use crate::checker::staleness::{self, StaleRead};
 use crate::checker::{self, HistoryVerdict, Judgement, effects};
+use crate::chronicle::Chronicle;
 use crate::cluster::{Cluster, ClusterError, status};
 use crate::history::{Action, History};
 use crate::plan::{FaultKind, Plan};
@@ -51,6 +53,8 @@ pub struct RunOptions {
 pub struct Run {
     /// Operations as seen by the clients.
     pub history: History,
+    /// States of the nodes and effects of the faults; `None` if the run followed no plan.
+    pub chronicle: Option<Chronicle>,
     /// Effective faults.
     pub faults: Effects,
     /// Nodes that ended on their own, with the reasons.
@@ -217,16 +221,22 @@ pub async fn run<C: Cluster>(
         effects: Effects::new(),
         open: BTreeMap::new(),
         begun: BTreeSet::new(),
+        applied: Vec::new(),
     };
-    match options.is_paced {
-        true => faults.in_full(&plan, &end, &mut random).await?,
-        false => faults.on_time(&plan).await?,
-    }
-    faults.until(options.faults_min, &plan, &end, &mut random).await?;
-    workload_ends(&options, &clock, &recorder, &end).await;
-    for worker in workers {
-        worker.await.map_err(|_| ClusterError("a client ended early".to_owned()))?;
-    }
+    let load = async {
+        match options.is_paced {
+            true => faults.in_full(&plan, &end, &mut random).await?,
+            false => faults.on_time(&plan).await?,
+        }
+        faults.until(options.faults_min, &plan, &end, &mut random).await?;
+        workload_ends(&options, &clock, &recorder, &end).await;
+        for worker in workers {
+            worker.await.map_err(|_| ClusterError("a client ended early".to_owned()))?;
+        }
+        Ok::<_, ClusterError>(recorder.now())
+    };
+    let (load_end, leaders) = leaders::during(&cluster, &admin, &recorder, load).await;
+    let load_end = load_end?;
     cluster.heal().await?;
     progress("healed");
 
@@ -244,7 +254,10 @@ pub async fn run<C: Cluster>(
     let duration = clock.now() - started;
     // `finish` takes the history, which these checks need.
     let violations = violations(&cluster, &recorder, &plan).await;
+    let chronicle = recorder
+        .with_history(|history| Chronicle::new(cluster.nodes(), leaders, &faults.applied, history, load_end));
     Ok(Run {
+        chronicle: Some(chronicle),
         stale_reads: recorder.stale_reads(),
         acknowledged: recorder.acknowledged(),
         history: recorder.finish(),
@@ -487,6 +500,7 @@ mod tests {
             ret: 2 * number + 1,
         };
         Run {
+            chronicle: None,
             history: History { operations: (0..200).map(read).collect(), ..History::default() },
             faults: Effects::from([(FaultKind::Kill, 4), (FaultKind::Loss, 1)]),
             failures: Vec::new(),

@@ -119,6 +119,7 @@ async fn play(
     let violations =
         recorder.contradictions(&Circumstances { copies: Some(copies), ..Circumstances::default() });
     Ok(Run {
+        chronicle: None,
         stale_reads: recorder.stale_reads(),
         acknowledged: recorder.acknowledged(),
         history: recorder.finish(),

@@ -1,9 +1,22 @@
-//! Times without a leader, measured from outside by the entries that the nodes apply.
+//! Times with and without a leader, measured from outside.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use raft_node::status::LogPosition;
 use rpc_core::runtime::Instant;
+
+/// Times in which nodes reported that they lead, by term and node. An isolated leader can overlap its successor.
+#[derive(Clone, Debug, Default)]
+pub struct Terms(pub(crate) BTreeMap<(u64, u64), Range<Instant>>);
+
+impl Terms {
+    /// Records that `node` leads in `term` at `now`.
+    pub(crate) fn record(&mut self, term: u64, node: u64, now: Instant) {
+        self.0.entry((term, node)).or_insert(now..now).end = now;
+    }
+}
 
 /// Observer of the newest entry that any node has applied.
 #[derive(Clone, Debug, Default)]

@@ -25,7 +25,7 @@ use rpc_core::security::{Security, SharedKey};
 use rpc_core::sim::{Capacity, CapacityHits, World};
 
 use self::port::SimPort;
-use super::leadership::Leadership;
+use super::leadership::{Leadership, Terms};
 use super::operator::{self, Away, Operator};
 use super::{ClientMachine, Cluster, ClusterError, Connection, Hits, LinkState};
 use crate::invariants::{self, Invariants};
@@ -137,6 +137,7 @@ struct State {
     /// Number of starts of each node.
     generations: BTreeMap<u64, u64>,
     leadership: Leadership,
+    terms: Terms,
     failures: Vec<String>,
     violations: Vec<String>,
 }
@@ -234,6 +235,9 @@ impl SimCluster {
                 let status = server.node().status();
                 let probe = server.node().probe(&status);
                 newest = newest.max(probe.applied);
+                if status.role == kv_client::api::Role::Leader {
+                    self.state().terms.record(status.vote.term, number, clock.now());
+                }
                 let held =
                     status.members.iter().filter_map(|member| Some((member.incarnation, member.matched?)));
                 invariants.acknowledged(held, status.committed.map_or(0, |committed| committed.index));
@@ -773,6 +777,10 @@ impl Cluster for SimCluster {
 
     async fn leaderless(&self) -> Option<Vec<(Instant, Instant)>> {
         Some(self.state().leadership.gaps().to_vec())
+    }
+
+    fn terms(&self) -> Option<Terms> {
+        Some(self.state().terms.clone())
     }
 
     async fn failures(&self) -> Vec<String> {

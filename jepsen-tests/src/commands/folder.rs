@@ -48,11 +48,19 @@ impl Folder {
 
     /// Writes the report. It uses the summary, which must be written first.
     pub(crate) fn write_report(&self, history: &History) -> anyhow::Result<()> {
+        self.write_page(&self.read_facts()?, history)
+    }
+
+    pub(crate) fn read_facts(&self) -> anyhow::Result<Facts> {
         let path = self.path.join(SUMMARY);
         let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let summary = serde_json::from_slice(&text)
             .with_context(|| format!("{} is no summary of a run", path.display()))?;
-        let html = report::html(&Facts::of_summary(&summary), history);
+        Ok(Facts::of_summary(&summary))
+    }
+
+    pub(crate) fn write_page(&self, facts: &Facts, history: &History) -> anyhow::Result<()> {
+        let html = report::html(facts, history);
         fs::write(self.path.join(REPORT), html).with_context(|| self.unwritable(REPORT))
     }
 

@@ -10,7 +10,7 @@ use jepsen_tests::history;
 use super::Exit;
 use super::folder::{Folder, REPORT};
 
-/// Write report.html again from the history.jsonl and summary.json of a run.
+/// Write report.html again from the history.jsonl and summary.json of a run. A history that passed is checked again.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// Folder written by `run --out` or `sim --out`
@@ -37,6 +37,10 @@ fn write(args: &Args) -> anyhow::Result<PathBuf> {
     // The text of this error includes its cause already.
     let history =
         history::read(BufReader::new(file)).map_err(|error| anyhow!("{}: {error}", path.display()))?;
-    folder.write_report(&history)?;
+    let mut facts = folder.read_facts()?;
+    if facts.revoke_pass(&history) {
+        eprintln!("summary.json says passed, but the report says: {}", facts.sentence);
+    }
+    folder.write_page(&facts, &history)?;
     Ok(folder.path().join(REPORT))
 }

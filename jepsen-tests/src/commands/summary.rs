@@ -1,10 +1,11 @@
-//! Summary of a run: one sentence, then the facts. The JSON schema is documented in the README of this crate.
+//! Summary of a run: one sentence, the facts, and the verdict. The JSON schema is documented in the README of this crate.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use jepsen_tests::chronicle::{Chronicle, WriteCounts};
 use jepsen_tests::history::{Completion, History};
 use jepsen_tests::runner::{Conclusion, Run};
 use serde::Serialize;
@@ -38,6 +39,17 @@ impl RunVerdict {
             Self::Concluded(Conclusion::Failed(_)) => "failed",
             Self::Concluded(Conclusion::Void(_)) => "void",
             Self::Interrupted(_) => "interrupted",
+        }
+    }
+
+    fn headline(&self) -> &'static str {
+        match self {
+            Self::Concluded(Conclusion::Passed { .. }) => {
+                "PASSED: no committed write was lost, and no refused or rolled-back write took effect"
+            }
+            Self::Concluded(Conclusion::Failed(_)) => "FAILED: a guarantee was broken, as described above",
+            Self::Concluded(Conclusion::Void(_)) => "VOID: this run proves nothing, for the reason above",
+            Self::Interrupted(_) => "INTERRUPTED: the history was not checked",
         }
     }
 
@@ -85,6 +97,8 @@ pub(crate) struct Summary {
     reason: Option<String>,
     #[serde(skip)]
     sentence: String,
+    #[serde(skip)]
+    headline: &'static str,
     #[serde(flatten)]
     setup: Setup,
     operations: usize,
@@ -92,6 +106,7 @@ pub(crate) struct Summary {
     fail: usize,
     /// Number of operations with unknown outcome.
     info: usize,
+    writes: WriteCounts,
     #[serde(flatten)]
     run: Option<Facts>,
 }
@@ -108,6 +123,8 @@ struct Facts {
     /// True if all nodes reached the same state at the same index.
     converged: bool,
     duration_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chronicle: Option<Chronicle>,
 }
 
 impl Summary {
@@ -121,16 +138,19 @@ impl Summary {
             recovery_ms: run.recovery.map(|recovery| recovery.as_millis() as u64),
             converged: run.converged.is_ok(),
             duration_ms: run.duration.as_millis() as u64,
+            chronicle: run.chronicle.clone(),
         });
         Self {
             verdict: verdict.word(),
             reason: verdict.reason(),
             sentence: verdict.to_string(),
+            headline: verdict.headline(),
             setup,
             operations: history.operations.len(),
             ok: count(Completion::Ok(())),
             fail: count(Completion::Fail),
             info: count(Completion::Info),
+            writes: WriteCounts::of(history),
             run,
         }
     }
@@ -142,13 +162,16 @@ impl Summary {
             // The run never started, so there is nothing to report.
             return output.flush();
         }
-        write!(output, "  answers   {} ok, {} fail, {} unknown", self.ok, self.fail, self.info)?;
+        write!(output, "  answers   {} ok, {} without effect, {} unknown", self.ok, self.fail, self.info)?;
         if let Some(facts) = run {
             writeln!(output, "; {} were unknown at first and resolved", facts.resolved)?;
             let faults: Vec<String> =
                 facts.faults.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
             let faults = if faults.is_empty() { "none".to_owned() } else { faults.join(", ") };
             writeln!(output, "  faults    {faults} (that took effect)")?;
+            if let Some(sentence) = facts.chronicle.as_ref().and_then(Chronicle::resumption) {
+                writeln!(output, "  failover  {sentence}")?;
+            }
             let recovery = match facts.recovery_ms {
                 Some(ms) => format!("every node served again {ms} ms after healing"),
                 None => "not every node served again".to_owned(),
@@ -160,11 +183,19 @@ impl Summary {
             writeln!(output)?;
         }
         writeln!(output, "  history   {}", setup.history.display())?;
-        writeln!(output, "  report    {}", setup.history.with_file_name(REPORT).display())?;
         if let Some(data) = &setup.data {
             writeln!(output, "  data      {}", data.display())?;
         }
         writeln!(output, "  repeat    {}", setup.repeat)?;
+
+        writeln!(output, "\n{}", self.headline)?;
+        let WriteCounts { committed, mismatched, refused, rolled_back, unknown } = self.writes;
+        writeln!(
+            output,
+            "  writes    {committed} committed, {refused} refused, {rolled_back} rolled back, {unknown} unknown; \
+             {mismatched} cas found another value"
+        )?;
+        writeln!(output, "  report    {}", setup.history.with_file_name(REPORT).display())?;
         output.flush()
     }
 

@@ -1,6 +1,8 @@
 //! Charts of a run: latency of each operation with the faults as bands, and answers per second.
 
+use super::nodes;
 use super::svg::{Drawing, step};
+use crate::chronicle::Chronicle;
 use crate::history::{Completion, History, Nemesis, Operation};
 
 /// Widths for desktop and phone. Text scales with the drawing, so each width needs its own drawing.
@@ -16,7 +18,7 @@ pub(super) const SIZES: [Size; 2] =
 const LEFT: f64 = 46.0;
 const RIGHT: f64 = 8.0;
 const LANE: f64 = 15.0;
-const LATENCY_HEIGHT: f64 = 230.0;
+const LATENCY_HEIGHT: f64 = 170.0;
 const RATE_HEIGHT: f64 = 90.0;
 const GAP: f64 = 44.0;
 /// Maximum number of points. With more operations, only a sample of the answered ones is drawn, but all
@@ -54,15 +56,15 @@ impl Axis {
     }
 }
 
-/// Draws faults, latency and rate over the whole run.
-pub(super) fn overview(history: &History, size: Size) -> String {
+/// Draws faults, nodes, latency and rate over the whole run.
+pub(super) fn overview(history: &History, chronicle: &Chronicle, size: Size) -> String {
     let end = history.operations.iter().map(|operation| operation.ret.max(operation.call)).max();
     let faults_end = history.nemeses.iter().filter_map(|nemesis| nemesis.ret).max();
     let to = end.max(faults_end).unwrap_or(1).max(1);
     let axis = Axis { from: 0, to, left: LEFT, width: size.width - LEFT - RIGHT };
     let kinds = kinds(history);
     let bands = 20.0 + kinds.len() as f64 * LANE;
-    let top = bands + 14.0;
+    let top = bands + nodes::height(chronicle) + 30.0;
     let rate_top = top + LATENCY_HEIGHT + GAP;
     let mut drawing = Drawing::new(size.width, rate_top + RATE_HEIGHT + 22.0);
 
@@ -79,10 +81,12 @@ pub(super) fn overview(history: &History, size: Size) -> String {
         }
         label(&mut drawing, &axis, history, kind, y + LANE - 6.0);
     }
+    nodes::draw(&mut drawing, &axis, chronicle, bands + 4.0);
+    drawing.text("start", (2.0, top - 10.0), "latency, or time until an unknown write was resolved");
     latency(&mut drawing, &axis, history, top);
     axis.marks(&mut drawing, top, top + LATENCY_HEIGHT, (1e9, "s"));
     rate(&mut drawing, &axis, history, rate_top);
-    drawing.finish("faults, latency of each operation and answers per second over time")
+    drawing.finish("faults, states of the nodes, latency of each operation and answers per second over time")
 }
 
 /// Returns the kinds of faults in the order of their first occurrence.

@@ -4,24 +4,35 @@ use std::fmt::Write;
 
 use super::Facts;
 use super::chart::{SIZES, overview};
+use super::nodes::seconds;
 use super::svg::escape;
 use super::timeline::{around, key_of, lanes};
+use crate::chronicle::{Chronicle, Majority, WriteCounts};
 use crate::history::{Action, Completion, History, Operation};
 
 pub(super) fn page(facts: &Facts, history: &History) -> String {
     let mut body = String::new();
     verdict(&mut body, facts);
     numbers(&mut body, facts, history);
+    evidence(&mut body, facts, history);
     if !history.operations.is_empty() {
         body.push_str("<section>\n<h2>Over time</h2>\n");
+        if !facts.chronicle.nodes.is_empty() {
+            body.push_str(NODES_LEGEND);
+        }
         body.push_str(LEGEND);
         for size in SIZES {
             // Writing to a string cannot fail, here and below.
-            let _ = writeln!(body, "<figure class=\"{}\">\n{}</figure>", size.class, overview(history, size));
+            let _ = writeln!(
+                body,
+                "<figure class=\"{}\">\n{}</figure>",
+                size.class,
+                overview(history, &facts.chronicle, size)
+            );
         }
         body.push_str("</section>\n");
     }
-    evidence(&mut body, facts, history);
+    impacts(&mut body, &facts.chronicle);
     coverage(&mut body, facts, history);
     setup(&mut body, facts);
     format!(
@@ -47,11 +58,12 @@ fn verdict(body: &mut String, facts: &Facts) {
 }
 
 fn numbers(body: &mut String, facts: &Facts, history: &History) {
-    let count = |outcome| history.operations.iter().filter(|it| it.action.result() == outcome).count();
+    let writes = WriteCounts::of(history);
     let mut latencies: Vec<u64> = history
         .operations
         .iter()
-        .filter(|operation| operation.is_ok())
+        // A write with a token ends when the test resolves it, which says nothing about the store.
+        .filter(|operation| operation.is_ok() && operation.token.is_none())
         .map(|operation| operation.ret.saturating_sub(operation.call))
         .collect();
     latencies.sort_unstable();
@@ -63,16 +75,48 @@ fn numbers(body: &mut String, facts: &Facts, history: &History) {
     body.push_str("<section class=\"numbers\">\n");
     for (value, name) in [
         (history.operations.len().to_string(), "operations"),
-        (count(Completion::Ok(())).to_string(), "answered"),
-        (count(Completion::Fail).to_string(), "surely without effect"),
-        (count(Completion::Info).to_string(), "unknown"),
-        (faults.to_string(), "faults took effect"),
-        (at(50), "median latency"),
-        (at(99), "99 % within"),
+        (writes.committed.to_string(), "writes committed"),
+        (writes.refused.to_string(), "refused"),
+        (writes.rolled_back.to_string(), "rolled back"),
+        (writes.unknown.to_string(), "unknown"),
+        (faults.to_string(), "effective faults"),
+        (at(50), "p50"),
+        (at(99), "p99"),
     ] {
         let _ = writeln!(body, "<p><b>{value}</b> {name}</p>");
     }
     body.push_str("</section>\n");
+}
+
+/// Adds a row for each fault.
+fn impacts(body: &mut String, chronicle: &Chronicle) {
+    if chronicle.faults.is_empty() {
+        return;
+    }
+    body.push_str(
+        "<section>\n<h2>Each fault</h2>\n<div class=\"scroll\">\n<table class=\"impacts\">\n<tr><th>at</th><th>fault</th>\
+         <th>lasted</th><th>leader before</th><th>majority left</th><th>writes resumed after</th></tr>\n",
+    );
+    for impact in &chronicle.faults {
+        let majority = match impact.majority {
+            Majority::Left => "yes",
+            Majority::Uncertain => "uncertain",
+            Majority::Lost => "<b>no</b>",
+        };
+        let _ = writeln!(
+            body,
+            "<tr><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>{majority}</td><td>{}</td></tr>",
+            seconds(impact.from),
+            escape(&impact.fault),
+            seconds(impact.to.saturating_sub(impact.from)),
+            impact.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}")),
+            impact.resumed_after.map_or_else(|| "not before the load ended".to_owned(), seconds),
+        );
+    }
+    body.push_str(
+        "</table>\n</div>\n<p>The times are those that the clients saw, including their waits for a node that is cut off. \
+         Faults that overlap count together.</p>\n</section>\n",
+    );
 }
 
 /// Adds the operations around the violation.
@@ -146,6 +190,10 @@ fn setup(body: &mut String, facts: &Facts) {
     body.push_str("</table>\n</section>\n");
 }
 
+const NODES_LEGEND: &str = "<p class=\"legend\"><span class=\"state leader\">leader</span> \
+<span class=\"state cut\">cut off from the majority</span> <span class=\"state links\">cut off from a minority</span> \
+<span class=\"state down\">down</span> <span class=\"state impaired\">disk or membership fault</span></p>\n";
+
 const LEGEND: &str = "<p class=\"legend\"><span class=\"ok\">answered</span> <span class=\"fail\">no effect</span> \
 <span class=\"info\">unknown</span> <span class=\"band\">fault</span></p>\n";
 
@@ -162,14 +210,15 @@ h2 { font-size: 1rem; margin: 0 0 8px; }\n\
 header { border-left: 6px solid var(--soft); padding: 4px 0 4px 14px; margin: 8px 0 20px; }\n\
 header.passed { border-color: var(--good); } header.failed { border-color: var(--band); }\n\
 header.void, header.interrupted { border-color: var(--info); }\n\
-.word { margin: 0; text-transform: uppercase; letter-spacing: .08em; font-size: .8rem; color: var(--soft); }\n\
+.word { margin: 0; text-transform: uppercase; letter-spacing: .08em; font-size: 1.4rem; font-weight: 700; }\n\
+.passed .word { color: var(--good); } .failed .word { color: var(--band); }\n\
 section { margin: 0 0 24px; }\n\
-.numbers { display: flex; flex-wrap: wrap; gap: 8px 24px; }\n\
+.numbers { display: flex; flex-wrap: wrap; gap: 8px 18px; }\n\
 .numbers p { margin: 0; color: var(--soft); } .numbers b { color: var(--ink); font-size: 1.1rem; }\n\
 figure { margin: 0; } svg { width: 100%; height: auto; display: block; }\n\
 figure.narrow { display: none; }\n\
 @media (max-width: 700px) { figure.wide { display: none; } figure.narrow { display: block; } }\n\
-svg text { fill: var(--soft); font: 11px system-ui, sans-serif; }\n\
+svg text { fill: var(--ink); pointer-events: none; font: 11px system-ui, sans-serif; }\n\
 .grid { stroke: var(--edge); stroke-width: 1; }\n\
 circle.ok, .bar.ok { fill: var(--ok); } circle.ok { opacity: .55; }\n\
 circle.fail, .bar.fail { fill: var(--fail); } circle.info, .bar.info { fill: var(--info); }\n\
@@ -181,6 +230,11 @@ circle.fail, .bar.fail { fill: var(--fail); } circle.info, .bar.info { fill: var
   border-radius: 50%; background: var(--ok); }\n\
 .legend .fail::before { background: var(--fail); } .legend .info::before { background: var(--info); }\n\
 .legend .band::before { background: var(--band); border-radius: 2px; }\n\
+.leader { --tint: var(--good) 50%; } .cut { --tint: var(--band) 50%; } .links { --tint: var(--band) 14%; }\n\
+.down { --tint: var(--ink) 38%; } .impaired { --tint: var(--info) 50%; } .lane { fill: var(--edge); opacity: .35; }\n\
+.state { --fill: color-mix(in srgb, var(--tint), var(--ground)); fill: var(--fill); }\n\
+.legend .state::before { background: var(--fill); border-radius: 2px; }\n\
+.impacts td { white-space: nowrap; }\n\
 pre { background: var(--panel); border: 1px solid var(--edge); border-radius: 6px; padding: 10px; margin: 8px 0;\n\
   white-space: pre-wrap; overflow-wrap: anywhere; font-size: .85rem; }\n\
 table { border-collapse: collapse; font-size: .9rem; } .scroll { overflow-x: auto; }\n\

@@ -7,6 +7,7 @@ use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::Runtime;
 
+use crate::chronicle::AppliedFault;
 use crate::cluster::{Cluster, ClusterError, leader};
 use crate::plan::{FaultKind, FaultStep, Plan};
 use crate::workload::{End, Recorder};
@@ -18,8 +19,12 @@ pub type Effects = BTreeMap<FaultKind, u64>;
 const AGAIN_MAX: u64 = 10;
 /// Pause before a fault comes again, so that the cluster is whole at its start.
 const AGAIN_PAUSE: Duration = Duration::from_millis(500);
-/// Maximum duration of a step, for which clients go on.
-const STEP_MAX: Duration = Duration::from_secs(5);
+/// Time for which clients go on after a step is due.
+const STEP_MARGIN: Duration = Duration::from_secs(5);
+/// Time for which clients go on while a step is being applied. Docker can take many seconds.
+const STEP_MAX: Duration = Duration::from_secs(600);
+/// Time for which clients go on after a step, so that the history shows when writes resumed.
+const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Applies faults to a cluster.
 pub(super) struct Faults<'a, C, P> {
@@ -34,6 +39,7 @@ pub(super) struct Faults<'a, C, P> {
     pub(super) open: BTreeMap<u64, u64>,
     /// Numbers of the faults that have started.
     pub(super) begun: BTreeSet<u64>,
+    pub(super) applied: Vec<AppliedFault>,
 }
 
 impl<C: Cluster, P: Fn(&str)> Faults<'_, C, P> {
@@ -66,7 +72,7 @@ impl<C: Cluster, P: Fn(&str)> Faults<'_, C, P> {
                 self.another(kind, end, random).await?;
             }
         }
-        end.set(planned.max(self.clock.now()));
+        end.set(planned.max(self.clock.now() + AFTERMATH));
         Ok(())
     }
 
@@ -110,10 +116,15 @@ impl<C: Cluster, P: Fn(&str)> Faults<'_, C, P> {
         let mut delay = Duration::ZERO;
         for step in steps {
             let at = started + step.at;
-            end.set(end.time().max(at + delay + STEP_MAX));
+            end.set(end.time().max(at + delay + STEP_MARGIN));
             self.clock.sleep_until(at + delay).await;
             delay = self.clock.now() - at;
-            self.apply(step).await?;
+
+            let planned = end.time();
+            end.set(planned + STEP_MAX);
+            let applied = self.apply(step).await;
+            end.set(planned.max(self.clock.now() + AFTERMATH));
+            applied?;
         }
         Ok(())
     }
@@ -129,9 +140,23 @@ impl<C: Cluster, P: Fn(&str)> Faults<'_, C, P> {
         if !fault.is_end() {
             self.recorder.fault(*kind, fault, leader);
         }
+        let began = self.recorder.now();
         self.cluster.apply(fault, leader).await?;
+        let applied = self.recorder.now();
         if !fault.is_end() {
+            self.applied.push(AppliedFault {
+                kind: *kind,
+                fault: fault.clone(),
+                leader,
+                began,
+                applied,
+                ended: None,
+            });
             return Ok(());
+        }
+
+        for earlier in self.applied.iter_mut().filter(|earlier| earlier.kind.is_ended_by(fault)) {
+            earlier.ended.get_or_insert(applied);
         }
         self.recorder.faults_end(fault);
         let hits = self.cluster.hits().await.of(*kind);

@@ -118,6 +118,30 @@ fn real_processes_keep_every_promise_and_the_files_tell_so() {
         ["history.jsonl", "node1.log", "node2.log", "node3.log", "plan.json", "report.html", "summary.json"];
     assert_eq!(names, expected, "the data of a run that passed is gone");
     assert!(processes_in(folder.path()).is_empty());
+
+    let ending: Vec<&str> = stdout.lines().rev().take(3).collect();
+    assert!(ending[2].starts_with("PASSED: ") && ending[0].ends_with("report.html"), "{stdout}");
+    let writes = summary["writes"].as_object().expect("counts").values().filter_map(|it| it.as_u64());
+    assert_eq!(writes.sum::<u64>(), count(r#""process":"#) - count(r#""op":"get""#));
+    report_passes_only_the_checked_history(folder.path(), &lines);
+}
+
+fn report_passes_only_the_checked_history(folder: &Path, history: &str) {
+    let page_of = |history: &str| {
+        fs::write(folder.join("history.jsonl"), history).expect("a history");
+        assert!(jepsen(&["report"]).arg(folder).output().expect("the command runs").status.success());
+        fs::read_to_string(folder.join("report.html")).expect("a report")
+    };
+    let page = page_of(history);
+    for part in ["class=\"passed\"", "<title>term ", "<title>killed", "<title>cut from ", "majority left"] {
+        assert!(page.contains(part), "{part} is missing");
+    }
+
+    let read = history.lines().find(|line| line.contains(r#""op":"get""#) && line.contains(r#""value":""#));
+    let read = read.expect("a read of a value");
+    let invented = read.replace(r#""value":""#, r#""value":"invented"#);
+    assert!(page_of(&history.replace(read, &invented)).contains("class=\"failed\""));
+    assert!(page_of(&history.replace(&format!("{read}\n"), "")).contains("class=\"void\""));
 }
 
 #[test]
