@@ -281,7 +281,7 @@ impl Client {
             Err(error) => ControlFlow::Continue(ledger.note(error)),
         };
         let answer = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
-        answer.ok_or_else(|| ledger.refusal(self.endpoints()))
+        answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }
 
     /// Adds, promotes, updates or removes a member, and returns its id. Needs format level 7.
@@ -313,6 +313,22 @@ impl Client {
     /// Returns the configured endpoints.
     pub fn endpoints(&self) -> &[Endpoint] {
         self.inner.endpoints()
+    }
+
+    /// Returns the endpoints that a request has tried which fails now. If none had an address, these are all.
+    #[doc(hidden)]
+    pub fn tried_endpoints(&self) -> Vec<Endpoint> {
+        let now = self.inner.runtime().now();
+        // A request may end somewhat after its deadline.
+        let is_recent = |asked: Instant| now - asked <= self.timeout.saturating_mul(2);
+        let router = self.inner.router();
+        let tried = self
+            .endpoints()
+            .iter()
+            .enumerate()
+            .filter(|(it, _)| router.last_asked(*it).is_some_and(is_recent));
+        let tried: Vec<Endpoint> = tried.map(|(_, endpoint)| endpoint.clone()).collect();
+        if tried.is_empty() { self.endpoints().to_vec() } else { tried }
     }
 
     /// Resolves `name` (`host:port`) to the addresses that this client's socket can reach.
@@ -363,7 +379,7 @@ impl Client {
         };
         let call = self.remotely(KvClient::version);
         let answer = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
-        answer.ok_or_else(|| ledger.refusal(self.endpoints()))
+        answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }
 
     pub(crate) fn runtime(&self) -> &Runtime {
@@ -501,7 +517,7 @@ impl Client {
         // All callers share the sessions of this client.
         let owner = self.acting_for(Caller::Root);
         let opened = owner.request(Kind::Proposal, deadline, owner.remotely(call)).await;
-        let opened = opened.map_err(|ledger| match ledger.refusal(self.endpoints()) {
+        let opened = opened.map_err(|ledger| match ledger.refusal(&self.tried_endpoints()) {
             // Only the session is in doubt. The write that needed it was never sent.
             Refusal::Node(KvError::Unknown) => Refusal::Node(KvError::Deadline),
             refusal => refusal,
@@ -522,7 +538,7 @@ impl Client {
         R: DeserializeOwned + Send + 'static,
     {
         let answer = self.request(kind, self.deadline(), self.remotely(call)).await;
-        answer.map_err(|ledger| ledger.refusal(self.endpoints()))
+        answer.map_err(|ledger| ledger.refusal(&self.tried_endpoints()))
     }
 
     /// As [`Client::ask`]. `local` gives the same request to a node in this process, if that can take it.
@@ -537,7 +553,7 @@ impl Client {
         R: DeserializeOwned + Send + 'static,
     {
         let answer = self.request(kind, self.deadline(), self.anywhere(call, local)).await;
-        answer.map_err(|ledger| ledger.refusal(self.endpoints()))
+        answer.map_err(|ledger| ledger.refusal(&self.tried_endpoints()))
     }
 
     /// As [`Client::ask`], until `deadline`. If no node serves the request, returns the failures.
@@ -732,7 +748,7 @@ impl Write {
             return not_committed(refusal);
         }
 
-        let error = ledger.conclude(self.token, self.client.endpoints());
+        let error = ledger.conclude(self.token, &self.client.tried_endpoints());
         if matches!(error, WriteError::NotCommitted(_)) {
             self.end = WriteEnd::Unused;
         }

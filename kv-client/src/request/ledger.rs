@@ -56,7 +56,10 @@ impl Ledger {
                     Retry::from(&error)
                 };
                 self.doubt.note_refusal(&error);
-                self.refusal = Some(error);
+                // The last attempt has little time, and must not hide the cause.
+                if error != KvError::Deadline || self.refusal != Some(KvError::NoQuorum) {
+                    self.refusal = Some(error);
+                }
                 retry
             }
             CallError::Rpc(error) => {

@@ -131,6 +131,7 @@ impl<A> RetryLoop<'_, A> {
             Kind::Watching(_) => !inner.router().is_avoided(asked.address, now),
             _ => inner.is_connected(asked.address),
         });
+        inner.router().asked(address, now);
         let is_new = !inner.router().was_heard(address);
         let patience = Patience::new(kind, now, is_new.then(|| self.connecting.pause(inner.runtime())));
         let answer_by = match kind {

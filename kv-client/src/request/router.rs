@@ -35,6 +35,8 @@ pub(crate) struct Router {
 #[derive(Clone, Copy, Debug, Default)]
 struct Node {
     heard: Option<Instant>,
+    /// Start of the last attempt.
+    asked: Option<Instant>,
     avoided_until: Option<Instant>,
     /// The node did not answer its last request.
     silent: bool,
@@ -92,6 +94,18 @@ impl Router {
         // pauses of a request outlast a detour, so the given order alone would never get past the first nodes.
         let known = self.preferred.iter().chain(self.endpoints.iter().flatten());
         known.copied().filter(is_free).min_by_key(|address| self.avoided_until(*address))
+    }
+
+    /// Records that an attempt begins.
+    pub(crate) fn asked(&mut self, address: SocketAddr, now: Instant) {
+        if let Some(node) = self.node(address) {
+            node.asked = Some(now);
+        }
+    }
+
+    /// Returns the start of the last attempt at an endpoint.
+    pub(crate) fn last_asked(&self, endpoint: usize) -> Option<Instant> {
+        self.endpoints.get(endpoint)?.iter().filter_map(|address| self.nodes.get(address)?.asked).max()
     }
 
     /// Records that a node answered at `now`. It becomes the preferred node if there is none.

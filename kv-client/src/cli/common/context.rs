@@ -189,11 +189,25 @@ impl Context {
 
     /// Returns the reason why a request was refused. Adds advice if no node has ever answered, or no quorum.
     pub(crate) fn explain(&self, refusal: &Refusal) -> String {
+        if *refusal == Refusal::Node(KvError::NoQuorum) && self.client.endpoints().len() == 1 {
+            return format!(
+                "{refusal} this node, but others may serve (`{}` shows the nodes)",
+                self.line("status")
+            );
+        }
         if matches!(refusal, Refusal::Node(KvError::NoQuorum | KvError::Deadline)) {
             return format!("{refusal} (`{}` shows the nodes)", self.line("status"));
         }
         if !matches!(refusal, Refusal::Unreachable { .. }) || self.is_answered() {
             return refusal.to_string();
+        }
+        let tried = self.client.tried_endpoints();
+        if tried.len() < self.client.endpoints().len() {
+            let tried: Vec<_> = tried.iter().map(Endpoint::as_str).collect();
+            return format!(
+                "no node answered (tried {}). The other endpoints have no address, or need a longer --timeout",
+                tried.join(",")
+            );
         }
         self.silence()
     }

@@ -14,6 +14,8 @@ pub(crate) const RETRY_AFTER_MS: u64 = 50;
 /// Converts a refusal of the node.
 pub(crate) fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
     match refusal {
+        // The reason helps a user more than the fact that the time is over.
+        NodeRefusal::Deadline if !node.status().is_ready() => KvError::NoQuorum,
         NodeRefusal::NotLeader { leader } => KvError::NotLeader { leader: leader.map(hint) },
         NodeRefusal::LeaseExpired => KvError::NoQuorum,
         NodeRefusal::Busy => KvError::Busy { retry_after_ms: RETRY_AFTER_MS },
@@ -30,12 +32,8 @@ pub(crate) fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
 /// Converts the error of a read.
 pub(crate) fn of_read(error: ReadError, node: &Node<KvMachine>) -> KvError {
     match error {
-        // The reason helps a user more than the fact that the time is over.
-        ReadError::Refused(NodeRefusal::Deadline) | ReadError::Deadline if !node.status().is_ready() => {
-            KvError::NoQuorum
-        }
         ReadError::Refused(refusal) => of(refusal, node),
-        ReadError::Deadline => KvError::Deadline,
+        ReadError::Deadline => of(NodeRefusal::Deadline, node),
         ReadError::Disk(error) => KvError::Disk { reason: error.to_string() },
     }
 }
