@@ -27,6 +27,8 @@ pub use self::cluster::admin::{
     Version,
 };
 #[doc(hidden)]
+pub use self::cluster::faults::{MemberFault, MemberFaults, MemberFaultsRequest};
+#[doc(hidden)]
 pub use self::cluster::follow::{
     Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, KvFollow,
     KvFollowClient, NextPage, SourceConfig, SourceKind, Standby, Switched, kv_follow_services,

@@ -32,7 +32,9 @@ use rpc_core::plant;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::about::{completions, man, version};
-use self::cluster::{admin, health, key, leader, load, member, snapshot, standby, status, trace, wait};
+use self::cluster::{
+    admin, fault, health, key, leader, load, member, snapshot, standby, status, trace, wait,
+};
 use self::common::context::Context;
 use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
@@ -182,6 +184,7 @@ enum Remote {
     Top(load::Top),
     Slow(load::Slow),
     Trace(trace::Trace),
+    Fault(fault::Fault),
     Member(member::Member),
     Leader(leader::Leader),
     Snapshot(snapshot::Snapshot),
@@ -292,6 +295,7 @@ async fn run(command: Remote, context: &Context) -> Exit {
         Remote::Status(_)
             | Remote::Top(_)
             | Remote::Slow(_)
+            | Remote::Fault(_)
             | Remote::Trace(_)
             | Remote::Health(_)
             | Remote::Admin(_)
@@ -343,6 +347,7 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Top(top) => top.run(context).await,
         Remote::Slow(slow) => slow.run(context).await,
         Remote::Trace(trace) => trace.run(context).await,
+        Remote::Fault(fault) => fault.run(context).await,
         Remote::Member(member) => member.run(context).await,
         Remote::Leader(leader) => leader.run(context).await,
         Remote::Snapshot(snapshot) => snapshot.run(context).await,

@@ -170,6 +170,9 @@ async fn report(lifecycle: Arc<Lifecycle>, running: Running) {
             let (state, vote, leader) = now;
             lifecycle.runtime.trace(|| format!("{state:?} vote {vote} leader {leader:?}"));
             tracing::info!(?state, %vote, ?leader, "raft");
+            if let Some(leader) = leader {
+                lifecycle.note_leader(vote.leader_id.term, leader);
+            }
         }
         if roles.changed().await.is_err() {
             break;

@@ -240,6 +240,20 @@ impl<S: StateMachine> Node<S> {
         running.network.address_of(&running.other_leader()?.address)
     }
 
+    /// Returns the last leaders that this process has seen, oldest first.
+    #[doc(hidden)]
+    pub fn elections(&self) -> Vec<crate::status::Election> {
+        self.lifecycle.elections()
+    }
+
+    /// Returns the address at which this node calls the member `id`.
+    #[doc(hidden)]
+    pub fn member_address(&self, id: u64) -> Option<SocketAddr> {
+        let running = self.lifecycle.running()?;
+        let member = running.member(id)?;
+        running.network.address_of(&running.network.addresses.of(member.incarnation, &member.address))
+    }
+
     /// Returns the cluster of this node, once it is a member. Cheap.
     pub fn cluster(&self) -> Option<u128> {
         self.lifecycle.running().map(|running| running.cluster)

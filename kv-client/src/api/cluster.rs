@@ -1,6 +1,7 @@
 //! Messages of operators about nodes, members, backups and following. They have no I/O.
 
 pub(super) mod admin;
+pub(super) mod faults;
 pub(super) mod follow;
 pub(super) mod http;
 pub(super) mod keys;

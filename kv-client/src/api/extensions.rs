@@ -3,8 +3,9 @@
 use rpc_core::rpc::{Ctx, Never};
 
 use super::{
-    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, MemberLoad, PartReply, PartRequest,
-    QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, MemberFaults, MemberFaultsRequest,
+    MemberLoad, PartReply, PartRequest, QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits,
+    WaitReply, WaitRequest,
 };
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
@@ -40,6 +41,9 @@ pub trait KvExtensions {
     /// Returns the clients, prefixes and times of this node in the last minute. Only for operators.
     #[rpc(idempotent)]
     async fn last_minute(&self, ctx: Ctx) -> Result<MemberLoad, KvError>;
+
+    /// Changes the faults of this node's links to other members, and returns them. Needs `--enable-faults`.
+    async fn member_faults(&self, ctx: Ctx, request: MemberFaultsRequest) -> Result<MemberFaults, KvError>;
 
     /// Returns the parts of the proposals in a trace.
     #[rpc(idempotent)]

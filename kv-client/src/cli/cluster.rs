@@ -1,6 +1,7 @@
 //! Commands of operators. They know nothing of the commands for keys.
 
 pub(super) mod admin;
+pub(super) mod fault;
 pub(super) mod health;
 pub(super) mod key;
 pub(super) mod leader;

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 pub use self::verdict::{Cause, Diagnosis};
 use crate::api::{ClientLoad, KvError, LoadCounts, MemberLoad, MemberTimes, PrefixLoad};
+use crate::console::survey::Description;
 
 /// Maximum number of clients, and of prefixes, in a report.
 const ROWS_MAX: usize = 20;
@@ -91,6 +92,22 @@ impl ClusterLoad {
         let missing: Vec<_> = self.missing.iter().map(|it| it.address.as_str()).collect();
         let verdict = verdict::diagnose(&members, &missing);
         SlowReport { members, missing: self.missing.clone(), verdict }
+    }
+}
+
+impl SlowReport {
+    /// Corrects the report by the description of the cluster. The times say nothing about requests that find no quorum.
+    #[must_use]
+    pub fn beside(mut self, cluster: &Description) -> Self {
+        for member in &mut self.members {
+            member.leader = cluster.leader == Some(member.id);
+        }
+        let problems = cluster.problems(&|id| format!("node {id}"));
+        if !problems.is_empty() {
+            self.verdict.message =
+                format!("The cluster is impaired: {}. {}", problems.join("; "), self.verdict.message);
+        }
+        self
     }
 }
 

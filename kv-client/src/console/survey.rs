@@ -1,8 +1,12 @@
 //! Conclusions from the statuses of several nodes, above all the verdict of `kv-client status --check`. This module
 //! asks no node, so the simulation can compare the same verdict with the truth.
 
+mod description;
+
 use serde::Serialize;
 
+pub use self::description::{Description, Election, Link, NotReady};
+use self::description::{is_unreached, why_not_ready};
 use crate::api::{Learner, Member, Role, Roster, RosterMember, Status, Unreachable};
 use crate::console::terminal;
 
@@ -106,7 +110,7 @@ impl<'a> Survey<'a> {
             let last = leader.last_log.unwrap_or_default();
             return Some(format!("does not keep up: it has stored the log up to {stored} of {last}"));
         }
-        own.filter(|status| !status.ready).map(|status| format!("is not ready: {}", status.phase))
+        own.filter(|status| !status.ready).map(|status| format!("is not ready: {}", why_not_ready(status)))
     }
 
     /// Returns the index that every voter should have stored. A leader of an earlier version does not report it, but its
@@ -125,7 +129,9 @@ impl<'a> Survey<'a> {
         let mut sentences = Vec::new();
         for from in voters.iter().filter_map(|voter| self.status_of(voter)) {
             for to in voters {
-                if counter(from, &unreached_voter(to.id)).is_some() && !has_just_started(to) {
+                if from.members.iter().any(|it| it.id == to.id && is_unreached(from, it))
+                    && !has_just_started(to)
+                {
                     sentences.push(format!(
                         "{} does not reach {} ({})",
                         names(from.id),
@@ -252,6 +258,8 @@ pub const DAMAGED: &str = "damaged_items";
 pub const REPAIRS: &str = "disk_repairs";
 /// Counter with the Unix time in milliseconds at which the last complete scrub has ended.
 pub const SCRUBBED_MS: &str = "scrubbed_ms";
+/// Counter that a node has if its HTTP port has no TLS.
+pub const HTTP_PLAIN: &str = "http_plain";
 /// Counter that a node has while its disk is full.
 pub const DISK_FULL: &str = "disk_full";
 /// Counter with the time for which the audit file has been blocked, while it is.

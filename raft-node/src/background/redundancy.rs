@@ -39,7 +39,7 @@ pub(super) async fn call_followers(lifecycle: Arc<Lifecycle>, running: Running) 
     while lifecycle.pause(next - lifecycle.runtime.now()).await && !plant::VOTERS_UNCHECKED.is_planted() {
         // A new connection needs further round trips.
         next = lifecycle.runtime.now() + INTERVAL + running.network.round_trips(3);
-        let followers = other_followers(&running);
+        let followers = voters_to_call(&lifecycle, &running);
         let answers =
             join_all(followers.iter().map(|follower| running.network.reaches(follower, next))).await;
 
@@ -51,14 +51,15 @@ pub(super) async fn call_followers(lifecycle: Arc<Lifecycle>, running: Running) 
     }
 }
 
-/// Returns the voters besides this node and its leader; none unless this node is a voter that follows one.
-fn other_followers(running: &Running) -> Vec<Target> {
+/// Returns the other voters about which the heartbeats tell this voter nothing.
+fn voters_to_call(lifecycle: &Lifecycle, running: &Running) -> Vec<Target> {
     let voters: Vec<u64> = running.metrics.borrow_watched().membership_config.voter_ids().collect();
-    let Some(leader) = running.other_leader().filter(|_| voters.contains(&running.name.id)) else {
+    if running.leads() || !voters.contains(&running.name.id) {
         return Vec::new();
-    };
+    }
+    let leader = running.other_leader().filter(|_| lifecycle.is_led()).map(|leader| leader.id);
     let mut others = running.others();
-    others.retain(|other| other.name.id != leader.id && voters.contains(&other.name.id));
+    others.retain(|other| Some(other.name.id) != leader && voters.contains(&other.name.id));
     others
 }
 

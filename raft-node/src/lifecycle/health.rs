@@ -1,12 +1,15 @@
 //! Evidence of whether the cluster can rely on this node.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use rpc_core::runtime::Instant;
+
 use super::{Lifecycle, Running, SILENCE_MAX};
 use crate::disk::locked;
-use crate::observe::status::Condition;
+use crate::observe::status::{Condition, Election};
 use crate::plant;
 
 /// Results of the background checks, for the fields of [`Condition`] with the same names.
@@ -16,7 +19,11 @@ pub(crate) struct Findings {
     pub(crate) damaged_count: AtomicU64,
     pub(crate) scrubbed_ms: Mutex<Option<u64>>,
     pub(crate) unreached_voters: Mutex<Vec<u64>>,
+    /// Leaders by their terms, each with the time at which it became known.
+    elections: Mutex<BTreeMap<u64, (u64, Instant)>>,
 }
+
+const ELECTIONS_MAX: usize = 5;
 
 impl Lifecycle {
     /// Returns the condition of this node, from memory.
@@ -30,6 +37,21 @@ impl Lifecycle {
             due_index: self.findings.due_index.load(Ordering::Relaxed),
             unreached_voters: locked(&self.findings.unreached_voters).clone(),
         }
+    }
+
+    pub(crate) fn note_leader(&self, term: u64, leader: u64) {
+        let mut elections = locked(&self.findings.elections);
+        elections.entry(term).or_insert_with(|| (leader, self.runtime.now()));
+        if elections.len() > ELECTIONS_MAX {
+            elections.pop_first();
+        }
+    }
+
+    /// Returns the last leaders that this process has seen, oldest first.
+    pub(crate) fn elections(&self) -> Vec<Election> {
+        let now = self.runtime.now();
+        let elections = locked(&self.findings.elections);
+        elections.iter().map(|(&term, &(leader, at))| Election { term, leader, age: now - at }).collect()
     }
 
     /// Returns whether this node and a leader with a quorum hear each other.

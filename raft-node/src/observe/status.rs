@@ -88,8 +88,20 @@ pub struct Condition {
     pub is_disk_full: bool,
     /// Log index that the cluster had reached five seconds ago, or 0. A member that lacks it does not keep up.
     pub due_index: u64,
-    /// On a follower: other followers that do not answer it. It needs their votes if the leader is lost.
+    /// Unless it leads: other voters that do not answer it. It needs their votes if it has no leader.
     pub unreached_voters: Vec<u64>,
+}
+
+/// Leader of a term.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Election {
+    /// The term.
+    pub term: u64,
+    /// Id of its leader.
+    pub leader: u64,
+    /// Time since the node has learned of it.
+    pub age: Duration,
 }
 
 /// Phase in the lifecycle of a node.

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount};
 use kv_client::api::{KvExtensionsClient, LoadCounts, Timing};
 use kv_client::load::{ClusterLoad, Missing, SlowReport, TopReport};
+use kv_client::survey::{Description, Survey};
 use kv_client::{Refusal, terminal};
 use rpc_core::rpc::CallError;
 
@@ -33,7 +34,7 @@ pub(crate) struct Slow {}
 
 impl Top {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let printed = ask(context).await.and_then(|load| match context.format {
+        let printed = ask(context).await.and_then(|(load, _)| match context.format {
             Format::Json => print_json(&load.top()),
             Format::Simple => print_line(&top_text(&load.top())),
         });
@@ -43,16 +44,16 @@ impl Top {
 
 impl Slow {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let printed = ask(context).await.and_then(|load| match context.format {
-            Format::Json => print_json(&load.slow()),
-            Format::Simple => print_line(&slow_text(&load.slow())),
+        let printed = ask(context).await.and_then(|(load, cluster)| match context.format {
+            Format::Json => print_json(&load.slow().beside(&cluster)),
+            Format::Simple => print_line(&slow_text(&load.slow().beside(&cluster))),
         });
         printed.err().unwrap_or(Exit::Done)
     }
 }
 
 /// Asks all members for their last minute. Fails if none gives it.
-async fn ask(context: &Context) -> Result<ClusterLoad, Exit> {
+async fn ask(context: &Context) -> Result<(ClusterLoad, Description), Exit> {
     let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
     let found = nodes::find(context, timeout).await;
     if found.iter().all(|node| node.answer.is_err()) {
@@ -85,7 +86,7 @@ async fn ask(context: &Context) -> Result<ClusterLoad, Exit> {
         }
     }
     if !load.members.is_empty() {
-        return Ok(load);
+        return Ok((load, Survey::new(found.iter().filter_map(|node| node.answer.as_ref().ok())).describe()));
     }
     Err(match refusal {
         Some(refusal) => context.refused("cannot read the load", &refusal),

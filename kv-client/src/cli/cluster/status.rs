@@ -12,16 +12,17 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use futures_util::future::join4;
+use futures_util::future::join5;
 use kv_client::api::{self, Learner, QuotaStatus, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use kv_client::survey::counter;
-use kv_client::survey::{REPAIRS, SCRUBBED_MS, Survey, disk_problem};
+use kv_client::survey::{Description, HTTP_PLAIN, REPAIRS, SCRUBBED_MS, Survey, disk_problem};
 use serde::Serialize;
 
 use self::backup::{BackupObject, Backups};
 use self::level::FormatLevel;
+use super::fault::active::{self, ActiveFault};
 use super::member::list::ListedObject;
 use super::standby::StandbyObject;
 use crate::cli::common::context::Context;
@@ -57,11 +58,12 @@ impl Status {
         let learners = learners::learners(context, leader, timeout).await.unwrap_or_default();
         let answering =
             leader.or_else(|| asked.iter().find(|node| node.answer.is_ok()).map(|node| node.name.as_str()));
-        let (roster, backups, standby, quotas) = join4(
+        let (roster, backups, standby, quotas, faults) = join5(
             roster::ask(context, &asked, timeout),
             Backups::ask(context, &asked, timeout),
             standby::ask(context, answering, timeout),
             quotas::ask(context, answering, timeout),
+            active::ask(context, &asked, timeout),
         )
         .await;
         let quotas = quotas.unwrap_or_default();
@@ -73,12 +75,14 @@ impl Status {
                     backup,
                     follow,
                     quotas: &quotas,
+                    faults: &faults,
                     ..StatusObject::new(&asked, &learners, &roster)
                 })
             }
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
+                lines.extend(active::lines(&faults, &roster).iter().map(|line| format!("fault: {line}")));
                 lines.extend(quotas::lines(&quotas, QUOTAS_SHOWN));
                 lines.extend(backups.lines(&roster));
                 lines.extend(standby.iter().flat_map(super::standby::lines));
@@ -110,14 +114,13 @@ fn text(
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    let mut notes = Vec::new();
+    let description = survey(asked).describe();
+    let mut notes = vec![description.leadership(&|id| names::node(roster, id))];
+    notes.extend(description.problems(&|id| names::node(roster, id)));
     for NodeAnswer { name, answer, .. } in asked {
         match answer {
             Ok(status) => {
                 let label = names::node(roster, status.id);
-                if status.faults_enabled {
-                    notes.push(format!("{label} accepts link faults (--enable-faults)"));
-                }
                 if is_removed(status, asked) {
                     let adding = adding(name);
                     notes.push(format!(
@@ -131,7 +134,7 @@ fn text(
                         "{label} has repaired damaged data (repairs: {count}): check its disk"
                     ));
                 }
-                if status.phase.contains(' ') {
+                if status.phase.contains(' ') && (status.members.is_empty() || status.ready) {
                     notes.push(format!("{label}: {}", status.phase));
                 }
                 for member in &status.members {
@@ -170,11 +173,14 @@ fn text(
     notes.insert(
         0,
         match clusters.as_slice() {
-            [] => format!("no cluster yet; traffic is {traffic}"),
-            [cluster] => format!("cluster {}; traffic is {traffic}", hex(*cluster)),
+            [] => format!("no cluster yet; UDP traffic is {traffic}"),
+            [cluster] => format!("cluster {}; UDP traffic is {traffic}", hex(*cluster)),
             several => format!("WARNING: {} different clusters answered", several.len()),
         },
     );
+    if is_encrypted && answered(asked).any(|status| counter(status, HTTP_PLAIN).is_some()) {
+        notes.push("the HTTP port has no TLS, and the key does not protect it".to_owned());
+    }
     notes.extend(open_udp(asked));
     notes.extend(old_site(asked));
     notes.extend(quorum::loss(asked, roster));
@@ -185,6 +191,13 @@ fn text(
     notes.extend(short_history(asked));
     notes.extend(last_scrub(asked));
     notes.extend(roster::without_vote(roster, learners));
+    let faulty_count = answered(asked).filter(|status| status.faults_enabled).count();
+    if faulty_count > 0 {
+        notes.push(format!(
+            "link faults are allowed on {faulty_count} of {} nodes (--enable-faults)",
+            asked.len()
+        ));
+    }
     let disagreement = survey(asked).disagreement(&|id| names::node(roster, id));
     notes.extend(disagreement.map(|text| format!("WARNING: {text}")));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
@@ -324,6 +337,10 @@ struct StatusObject<'a> {
     /// Left out unless the leader has quotas.
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
     quotas: &'a [QuotaStatus],
+    description: Description,
+    /// Left out unless there are any.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    faults: &'a [ActiveFault],
 }
 
 #[derive(Debug, Serialize)]
@@ -396,6 +413,8 @@ impl<'a> StatusObject<'a> {
             backup: None,
             follow: None,
             quotas: &[],
+            faults: &[],
+            description: survey(asked).describe(),
         }
     }
 }

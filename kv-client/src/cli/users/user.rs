@@ -62,7 +62,7 @@ enum Verb {
         #[command(flatten)]
         password: PasswordFile,
     },
-    /// Write a new key for a user to a file, for --key-file. An earlier key ends
+    /// Write a new key for a user to a file, for --key-file. The previous key is revoked
     NewKey {
         /// Name of the user
         name: String,

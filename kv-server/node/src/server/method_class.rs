@@ -23,9 +23,11 @@ impl MethodClass {
             "kv.auth" | "kv.auth_change" | "kv.backup_status" | "kv.connections" | "kv.end_sessions"
             | "kv.faults" | "kv.follow_inspect" | "kv.follow_order" | "kv.follow_status"
             | "kv.health_local" | "kv.http_address" | "kv.key_use" | "kv.last_minute" | "kv.learners"
-            | "kv.member_change" | "kv.quotas" | "kv.reaches_quorum" | "kv.resize" | "kv.roster"
-            | "kv.roster_change" | "kv.sessions" | "kv.snapshot" | "kv.snapshot_part" | "kv.status"
-            | "kv.trace" | "kv.trace_splits" | "kv.version" | "rpc.ping" => Some(Self::Operator),
+            | "kv.member_change" | "kv.member_faults" | "kv.quotas" | "kv.reaches_quorum" | "kv.resize"
+            | "kv.roster" | "kv.roster_change" | "kv.sessions" | "kv.snapshot" | "kv.snapshot_part"
+            | "kv.status" | "kv.trace" | "kv.trace_splits" | "kv.version" | "rpc.ping" => {
+                Some(Self::Operator)
+            }
 
             "kv.audit" | "kv.authenticate" | "kv.changes" | "kv.changes_part" | "kv.close_session"
             | "kv.commit" | "kv.commit_with" | "kv.get" | "kv.history" | "kv.increment"

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(super) mod alarms;
+mod faults;
 mod follow;
 mod http;
 pub(super) mod keys;
@@ -22,7 +23,7 @@ use rpc_core::runtime::Instant;
 pub(crate) struct ClusterState {
     started: Instant,
     /// Set if link faults were enabled at the start.
-    pub(super) faults: Option<LinkFaults>,
+    pub(super) faults: Option<faults::Faults>,
     /// Reads the resource usage of this process. Not set in a simulation, which must not depend on the
     /// machine.
     usage: OnceLock<fn() -> Option<Usage>>,
@@ -39,7 +40,7 @@ impl ClusterState {
     pub(super) fn new(started: Instant, faults: Option<LinkFaults>) -> Self {
         Self {
             started,
-            faults,
+            faults: faults.map(faults::Faults::new),
             usage: OnceLock::new(),
             http_url: OnceLock::new(),
             removal: removal::Removal::default(),

@@ -1,8 +1,9 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
 use kv_client::api::{
-    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberLoad, PartReply,
-    PartRequest, QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberFaults,
+    MemberFaultsRequest, MemberLoad, PartReply, PartRequest, QuotasReply, SpaceReply, SpaceRequest,
+    TraceRequest, TraceSplits, WaitReply, WaitRequest,
 };
 use rpc_core::rpc::{Ctx, Never};
 
@@ -35,6 +36,10 @@ impl KvExtensions for Service {
 
     async fn last_minute(&self, ctx: Ctx) -> Result<MemberLoad, KvError> {
         Ok(self.last_minute_for((&ctx).into()).await?)
+    }
+
+    async fn member_faults(&self, ctx: Ctx, request: MemberFaultsRequest) -> Result<MemberFaults, KvError> {
+        self.serve_member_faults(ctx, request).await
     }
 
     async fn trace_splits(&self, _ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never> {

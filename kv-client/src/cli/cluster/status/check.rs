@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use kv_client::api::{KvQuorumClient, Role, Roster, Status};
-use kv_client::survey::{Health, Verdict, disk_problem};
+use kv_client::survey::{Description, Health, Verdict, disk_problem};
 
 use super::backup::Backups;
 use super::{answered, leader, quorum, roster, standby, survey};
@@ -77,6 +77,12 @@ async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict 
     for status in answered(&asked) {
         if let Some(problem) = disk_problem(status) {
             verdict.add(Err(format!("{} {problem}", names::node(&roster, status.id))));
+        }
+    }
+    let links = Description { not_ready: Vec::new(), ..survey(&asked).describe() };
+    if quorum::shortage(&asked, &roster).is_none() {
+        for problem in links.problems(&|id| names::node(&roster, id)) {
+            verdict.add(Err(problem));
         }
     }
     verdict

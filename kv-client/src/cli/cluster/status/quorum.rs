@@ -2,7 +2,7 @@
 
 use kv_client::api::{Member, Roster, Status};
 
-use super::answered;
+use super::{answered, survey};
 use crate::cli::common::names;
 use crate::cli::common::nodes::NodeAnswer;
 
@@ -20,7 +20,13 @@ pub(super) fn id_at(asked: &[NodeAnswer<Status>], address: &str) -> Option<u64> 
 /// If too few voters answer, says so, and which ones are missing.
 pub(super) fn loss(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<String> {
     let Shortage { count, missing } = shortage(asked, roster)?;
-    Some(format!("THE QUORUM IS LOST: {count}.\n Start {missing}"))
+    if survey(asked).describe().leader.is_some() {
+        // Only this command is cut off from them.
+        return None;
+    }
+    Some(format!(
+        "THE QUORUM IS LOST: {count}.\n Start {missing}\n If they run, they may still serve on the other side of a partition"
+    ))
 }
 
 /// Lack of voters, as parts of a sentence.
@@ -34,8 +40,11 @@ pub(super) struct Shortage {
 /// Returns the lack of voters, if too few answer.
 pub(super) fn shortage(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<Shortage> {
     let voters = || members(asked).iter().filter(|member| member.voter);
-    let missing: Vec<_> =
-        voters().filter(|voter| answered(asked).all(|status| status.id != voter.id)).collect();
+    let missing: Vec<_> = voters()
+        .filter(|voter| {
+            answered(asked).all(|status| (status.id, status.incarnation) != (voter.id, voter.incarnation))
+        })
+        .collect();
     let (count, needed) = (voters().count(), voters().count() / 2 + 1);
     let answering = count - missing.len();
     if count == 0 || answering >= needed {

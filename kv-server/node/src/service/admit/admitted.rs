@@ -109,6 +109,9 @@ impl Service {
                 return Err(error);
             }
         };
+        if let Some(faults) = self.cluster.faults.as_ref().filter(|_| WRITES.contains(&method)) {
+            faults.note_write(&running.node, self.runtime.now());
+        }
         let permit = Some(permit);
         Ok(Admitted {
             service: self,

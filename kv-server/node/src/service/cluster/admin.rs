@@ -17,12 +17,12 @@ use raft_node::machine::StateMachine;
 use raft_node::outcome::{Consistency, ReadError};
 use raft_node::spans::Span;
 use raft_node::status::{LogPosition, MemberStatus, Phase};
-use rpc_core::driver::fault::LinkFaults;
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::PeerInfo;
 use rpc_core::runtime::Instant;
 
+use super::faults::Faults;
 use crate::audit::{AdminAction, Fault};
 use crate::machine::KvMachine;
 use crate::replica::{readiness, refusal, whole};
@@ -71,6 +71,8 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
     let alarm_count = service.raised_alarms().len() as u64;
     counters.extend((alarm_count > 0).then(|| ("alarms".to_owned(), alarm_count)));
+    let plain_url = service.cluster.http_url.get().filter(|url| url.starts_with("http://"));
+    counters.extend(plain_url.map(|_| (survey::HTTP_PLAIN.to_owned(), 1)));
     counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
     counters.extend(transport_counters(&running.peer.counters()));
@@ -205,26 +207,23 @@ pub(crate) fn connections(running: &Running, request: ConnectionsRequest, now: I
 const SNAPSHOT_PART_SIZE: usize = 256 * 1024;
 
 /// Changes the link faults. `faults` is always set here: authorization refuses the request otherwise.
-pub(crate) async fn faults(
-    faults: Option<&LinkFaults>,
-    request: FaultsRequest,
-) -> Result<FaultsReply, KvError> {
+pub(crate) async fn faults(faults: Option<&Faults>, request: FaultsRequest) -> Result<FaultsReply, KvError> {
     let Some(faults) = faults else {
         return Err(KvError::Denied { reason: "link faults are not enabled on this node".to_owned() });
     };
     let FaultsRequest { seed, heal, set } = request;
     if let Some(seed) = seed {
-        faults.reseed(seed);
+        faults.socket.reseed(seed);
     }
     if heal {
         faults.heal();
     }
     for LinkFault { direction, remote, policy } in set {
-        faults.set(direction, remote, policy);
+        faults.socket.set(direction, remote, policy);
     }
-    let links = faults.links().into_iter();
+    let links = faults.socket.links().into_iter();
     let links = links.map(|(direction, remote, policy)| LinkFault { direction, remote, policy }).collect();
-    Ok(FaultsReply { links, hits: faults.hits() })
+    Ok(FaultsReply { links, hits: faults.socket.hits() })
 }
 
 fn member(member: MemberStatus) -> Member {
@@ -293,7 +292,11 @@ fn condition_counters(running: &Running) -> impl Iterator<Item = (String, u64)> 
         (survey::SCRUBBED_MS, condition.scrubbed_ms),
         (survey::DUE_INDEX, Some(condition.due_index)),
     ]);
-    own.chain(condition.unreached_voters.into_iter().map(|id| (survey::unreached_voter(id), 1)))
+    let elections = running.node.elections().into_iter().map(|seen| {
+        survey::Election { term: seen.term, leader: seen.leader, age_ms: milliseconds(seen.age) }.counter()
+    });
+    own.chain(elections)
+        .chain(condition.unreached_voters.into_iter().map(|id| (survey::unreached_voter(id), 1)))
 }
 
 fn audit_counter(fault: Fault) -> (String, u64) {

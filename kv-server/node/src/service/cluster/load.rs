@@ -9,6 +9,7 @@ use raft_node::timings::Stage;
 
 use super::admin::microseconds;
 use crate::machine::KvMachine;
+use crate::replica::readiness;
 use crate::service::Service;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::recent::LastMinute;
@@ -48,7 +49,7 @@ impl Service {
 }
 
 fn times(node: &Node<KvMachine>, minute: &LastMinute) -> MemberTimes {
-    let status = node.status();
+    let status = readiness::reported_status(node);
     let own = status.members.iter().find(|member| member.id == status.id);
     let leader = status.leader.as_ref().is_some_and(|leader| leader.id == status.id);
     // Followers rarely call each other, so their estimates are old.
