@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus, Member, Role, Roster, Status};
+use kv_client::survey::{Description, Survey, counter};
 use kv_port::Node;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
@@ -73,6 +74,7 @@ pub(crate) struct Overview {
     term: u64,
     rev: u64,
     members: Vec<Row>,
+    description: Description,
     /// Load over the last minutes, oldest first.
     load: Vec<Sample>,
     /// Null if the cluster makes no backups.
@@ -322,12 +324,17 @@ impl Known {
                 disk_free_bytes: status.and_then(|status| counter(status, "disk_free_bytes")),
                 encrypted: status.map(|status| !status.insecure),
                 lag: last.zip(holds).map(|(last, holds)| last.saturating_sub(holds)),
-                contact_ms: if is_leader { heard_ms } else { member.ack_age_ms.or(heard_ms) },
+                contact_ms: if is_leader || leader.is_none() && status.is_some() {
+                    heard_ms
+                } else {
+                    member.ack_age_ms.or(heard_ms)
+                },
             }
         };
         Overview {
             cluster: newest.and_then(|status| status.cluster).map(|cluster| format!("{cluster:032x}")),
             node: self.own,
+            description: Survey::new(self.present().map(Arc::as_ref)).describe(),
             leader: leader.map(|leader| leader.id),
             term: newest.map_or(0, |status| status.term),
             rev: self.present().map(|status| status.revision).max().unwrap_or_default(),
@@ -349,11 +356,6 @@ impl Known {
             standby: None,
         }
     }
-}
-
-/// Returns a counter of a node, if it has it: earlier versions have fewer.
-fn counter(status: &Status, name: &str) -> Option<u64> {
-    status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }
 
 fn milliseconds(time: Duration) -> u64 {

@@ -18,6 +18,7 @@ const PROGRAM: &str = concat!(
     include_str!("page/requests.js"),
     include_str!("page/account.js"),
     include_str!("page/chart.js"),
+    include_str!("page/links.js"),
     include_str!("page/cluster.js"),
     include_str!("page/value.js"),
     include_str!("page/difference.js"),

@@ -8,28 +8,38 @@ function memberLabel({ id, name }) {
   return name && name !== String(id) ? `Member ${name}` : `Node ${id}`;
 }
 
+const labelOf = (members, id) => memberLabel(members.find(member => member.id === id) ?? { id });
+
 /** Returns the state of the cluster in two sentences, with how bad it is, and what to type if it stays so. */
-function state({ members, leader, standby }, ready) {
+function state({ members, node, description, standby }, ready) {
+  const { leader, term, unreached, not_ready } = description;
+  const label = id => labelOf(members, id);
   const voters = members.filter(member => member.voter);
   const answering = voters.filter(member => member.answers).length;
   const quorum = Math.floor(voters.length / 2) + 1;
   const silent = members.filter(member => !member.answers);
   const silence = silent.map(member => `${memberLabel(member)} does not answer.`).join(' ');
   if (members.length === 0) return ['warn', 'This node has no cluster yet.', 'It waits for the other members.'];
-  if (answering < quorum) {
-    const needed = `Nothing can be read or written until ${quorum} of ${voters.length} voters answer.`;
-    return ['bad', 'The quorum is lost.', `${silence} ${needed}`, ['If they are gone for good:', 'kv-server recover FOLDER --dry-run']];
+  if (answering < quorum && leader === null) {
+    const unknown = 'This node serves only stale reads. The others may be down, or may still serve on the other side of a partition.';
+    return ['bad', 'This node cannot reach a quorum.', `${silence} ${unknown}`, ['To ask all members:', 'kv-client status']];
   }
   if (leader === null) return ['warn', 'There is no leader.', 'An election takes a moment. Requests wait for it.'];
   if (standby?.state === 'fenced') return ['warn', 'This cluster is fenced.', 'Its standby is taking over, or has done so. It serves no client.'];
   if (standby?.state === 'halted') return ['bad', 'Following has halted.', 'It keeps its copy, and serves stale reads.', ['To see what you can do:', 'kv-client follow status']];
+  const own = not_ready.find(member => member.id === node);
+  if (own) return ['bad', 'This node is not ready.', `${sentence(own.reason)} ${label(leader)} leads in term ${term}.`];
   if (ready !== 'ok') return ['bad', 'Reads are not answered.', sentence(ready)];
   const spare = answering - quorum;
   const reserve = spare > 0 ? `The cluster can lose ${plural(spare, 'voter')}.`
     : voters.length === 1 ? 'There is no other copy of the data.' : 'The cluster cannot lose another voter.';
-  const leads = `${memberLabel(members.find(member => member.id === leader) ?? { id: leader })} leads. ${reserve}`;
+  const leads = `${label(leader)} leads in term ${term}. ${reserve}`;
   // The command has the id, because a name may need quotes or match another member.
-  if (silent.length > 0) return ['warn', silence, leads, [`If node ${silent[0].id} is gone for good:`, `kv-client member remove ${silent[0].id}`]];
+  const lost = silent.find(member => unreached.some(link => link.from === leader && link.to === member.id));
+  if (silent.length > 0) return ['warn', silence, leads, lost && [`If node ${lost.id} is gone for good:`, `kv-client member remove ${lost.id}`]];
+  const led = `${label(leader)} leads in term ${term}.`;
+  if (not_ready.length > 0) return ['warn', `${label(not_ready[0].id)} is not ready.`, `${sentence(not_ready[0].reason)} ${led}`];
+  if (unreached.length > 0) return ['warn', 'Some members do not reach each other.', led];
   const all = members.length === 1 ? 'The node answers.' : `All ${members.length} members answer.`;
   return ['good', all, leads];
 }
@@ -56,7 +66,7 @@ function standbyLine({ state, source, lag_ms, copied_keys, error }) {
 function memberRow(member, own) {
   const role = member.answers ? member.role : 'no answer';
   const lag = member.lag === null ? '–' : member.lag === 0 ? '0' : plural(member.lag, 'entry', 'entries');
-  const contact = member.contact_ms === null ? 'never' : member.contact_ms < 2000 ? 'now' : `${duration(member.contact_ms)} ago`;
+  const contact = member.contact_ms === null ? '–' : member.contact_ms < 2000 ? 'now' : `${duration(member.contact_ms)} ago`;
   const node = member.name && member.name !== String(member.id) && `node ${member.id}`;
   const notes = [node, member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
   return h('tr', { className: member.answers ? '' : 'silent' },
@@ -77,13 +87,14 @@ function clusterView(root) {
   // Unlike `:hover`, these events end when a finger leaves the screen.
   let is_pointed_at = false;
   const load = h('section', { className: 'charts', onpointerenter: () => { is_pointed_at = true; }, onpointerleave: () => { is_pointed_at = false; } });
-  root.append(headline, members, load);
+  const network = h('section', { className: 'network' });
+  root.append(headline, members, network, load);
   const columns = ['Member', 'Role', 'Lag', 'Last contact', 'Running for', 'Version', 'Memory', 'Free disk', 'Address'];
   return {
     refresh({ cluster, ready }) {
       const [level, title, detail, remedy] = state(cluster, ready);
       const is_open = cluster.members.some(member => member.encrypted === false);
-      update(headline, [level, title, detail, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
+      update(headline, [level, title, detail, remedy, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
         h('h1', { className: level }, title),
         h('p', {}, detail, ' ', h('span', { className: 'quiet' }, `Revision ${cluster.rev}.${is_open ? ' Traffic is not encrypted.' : ''}`)),
         remedy && h('p', { className: 'hint' }, `${remedy[0]} `, h('code', {}, remedy[1])),
@@ -93,11 +104,14 @@ function clusterView(root) {
       update(members, [cluster.members, cluster.node], () => h('table', { className: 'members' },
         h('thead', {}, h('tr', {}, columns.map(name => h('th', { scope: 'col' }, name)))),
         h('tbody', {}, cluster.members.map(member => memberRow(member, cluster.node)))));
+      const label = id => labelOf(cluster.members, id);
+      network.hidden = cluster.members.length < 2;
+      if (!network.hidden) network.replaceChildren(linksFigure(cluster, label), electionList(cluster.description, label));
       // A chart that is being read stays.
       if (is_pointed_at && load.hasChildNodes()) return;
       load.replaceChildren(
         chart('Requests per second', cluster.load, [['reads', 'reads'], ['writes', 'writes']], value => short.format(value)),
-        chart('Latency', cluster.load, [['p50_us', 'half within'], ['p99_us', '99 % within']], latency));
+        chart('Latency', cluster.load, [['p50_us', 'p50'], ['p99_us', 'p99']], latency));
     },
   };
 }
