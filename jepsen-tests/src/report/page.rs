@@ -124,7 +124,8 @@ fn evidence(body: &mut String, facts: &Facts, history: &History) {
     if facts.verdict != "failed" {
         return;
     }
-    let Some(key) = key_of(history, &facts.sentence) else { return };
+    // Further violations may name other keys than the headline does.
+    let Some(key) = facts.sentence.lines().find_map(|line| key_of(history, line)) else { return };
     let operations = around(history, key, &facts.sentence);
     let _ = writeln!(body, "<section>\n<h2>Key {} around the violation</h2>", escape(key));
     body.push_str("<p>One lane for each client process; a bar lasts from the call to the answer.</p>\n");
