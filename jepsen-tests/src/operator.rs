@@ -15,7 +15,6 @@ mod acts;
 mod backups;
 mod clients;
 mod copies;
-mod etcd;
 mod layout;
 mod ledger;
 mod machines;

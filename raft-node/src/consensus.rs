@@ -23,7 +23,6 @@ pub(crate) mod acks;
 pub(crate) mod clock;
 pub(crate) mod decision;
 pub(crate) mod freshness;
-pub(crate) mod history;
 pub(crate) mod introduction;
 pub(crate) mod lease;
 pub(crate) mod old_copy;

@@ -24,7 +24,6 @@ use rpc_core::runtime::Runtime;
 
 #[doc(hidden)]
 pub use self::salvage::{Losses, salvage};
-use crate::consensus::history::History;
 use crate::disk::{Disk, Files};
 use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
@@ -35,6 +34,7 @@ use crate::state::any_machine::{AnyHost, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+use crate::storage::history::History;
 use crate::storage::identity::{Departure, Home, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
 use crate::storage::{StartError, Storage};
@@ -177,7 +177,7 @@ pub async fn history(
             .as_ref()
             .is_none_or(|began| began.is_left(head.revision(), head.rows_hash)),
         ancestry: identity.ancestry,
-        log_end: (!has_forked).then(|| head.last_applied.into()),
+        log_end: head.last_applied.filter(|_| !has_forked),
         revision: head.revision(),
         has_unapplied: false,
     })

@@ -4,6 +4,6 @@ pub use crate::consensus::decision::comparison::Comparison;
 pub use crate::consensus::decision::facts::StartupSettings;
 pub use crate::consensus::decision::survivors::Survivors;
 pub use crate::consensus::decision::verdict::{Absent, Decision, Join, Obstacle, OtherState, Refusal, Wait};
-pub use crate::consensus::history::{History, Relation};
 pub use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+pub use crate::storage::history::{History, Relation};
 pub use crate::storage::identity::{Departure, Home};

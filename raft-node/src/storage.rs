@@ -20,6 +20,7 @@ use crate::state::any_machine::{AnyHost, AnyMachine};
 pub(crate) mod ancestry;
 pub(crate) mod damage_mark;
 mod delete_pace;
+pub(crate) mod history;
 pub(crate) mod identity;
 pub(crate) mod log;
 pub(crate) mod space;

@@ -9,11 +9,11 @@ use kv_server::folder::names::{MARK, MARK_RECORD, MEMBER, TAKEOVER_RECORD};
 
 use super::acts::{self, start_each};
 use super::copies::stop_all;
-use super::etcd::EtcdFiles;
 use super::machines::Settings;
 use super::staff::Operator;
 use super::state::{self, Keys};
 use super::volume::Trap;
+use super::volume::etcd::EtcdFiles;
 use super::{clients, layout, repair, swaps};
 use crate::plan::FaultKind;
 

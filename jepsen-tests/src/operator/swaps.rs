@@ -7,12 +7,12 @@ use kv_server::folder::{Volume, WayBack};
 use kv_server::startup::Advice;
 
 use super::copies::stop_all;
-use super::etcd::EtcdFiles;
 use super::layout::SPARE;
 use super::ledger::Write;
 use super::machines::Settings;
 use super::repair;
 use super::staff::{FIRST_KEY, Operator};
+use super::volume::etcd::EtcdFiles;
 use crate::plan::FaultKind;
 
 /// Takes over from three members of etcd, which have stopped at different entries.

@@ -1,5 +1,7 @@
 //! Simulated data folder: small files, folders, and storages. The power can fail, or the disk fill up, at any change.
 
+pub(super) mod etcd;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +17,7 @@ use raft_node::disk::{Disk, Files};
 use raft_node::startup::History;
 use rpc_core::sim::World;
 
-use super::etcd::EtcdFiles;
+use self::etcd::EtcdFiles;
 
 /// Data folder of one machine. Clones are handles to the same one.
 #[derive(Clone)]

@@ -14,7 +14,6 @@ use crate::format::name::Series;
 use crate::format::origin::Content;
 use crate::format::seal::{Keys, SALT_SIZE};
 use crate::target::{Listing, OBJECT_SIZE_MAX, Target};
-use crate::writer::PART_SIZE_FULL;
 
 /// Encrypted objects in a target. Cheap to clone. It is displayed as its target.
 #[derive(Clone)]
@@ -187,6 +186,8 @@ fn time_limit(size: u64) -> Duration {
     Duration::from_secs(15 + size / BYTES_PER_SECOND_MIN)
 }
 
+/// Size in bytes of the records at which a part ends.
+pub(crate) const PART_SIZE_FULL: usize = 2 * 1024 * 1024;
 /// Number of parts that a reader downloads at once. Most segments are small, so the round trips dominate.
 const DOWNLOADS_MAX: usize = 8;
 /// Speed below which a target counts as dead.

@@ -10,7 +10,7 @@ mod accidents;
 mod charges;
 
 use super::*;
-use crate::writer::PART_SIZE_FULL;
+use crate::archive::PART_SIZE_FULL;
 
 const SERIES: Series = Series { cluster: 7, rollbacks: 0 };
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::archive::{Archive, MemoryCharge};
+use crate::archive::{Archive, MemoryCharge, PART_SIZE_FULL};
 use crate::format::name::{Kind, Label, Part, Position, Series};
 use crate::format::origin::Origin;
 use crate::format::record::Record;
@@ -109,6 +109,3 @@ impl<'a> ArtifactWriter<'a> {
         Ok(())
     }
 }
-
-/// Size in bytes of the records at which a part ends.
-pub(crate) const PART_SIZE_FULL: usize = 2 * 1024 * 1024;

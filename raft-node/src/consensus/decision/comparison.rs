@@ -5,8 +5,8 @@ use std::fmt;
 use super::facts::Facts;
 use super::report::Report;
 use super::verdict::Decision;
-use crate::consensus::history::Relation;
 use crate::storage::ancestry::Ancestry;
+use crate::storage::history::Relation;
 
 /// This node's data beside that of another one. It has no current revisions, so it stays the same while one side serves.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use super::facts::Facts;
 use super::report::Report;
 use super::rival_cluster::is_rival_cluster;
 use super::verdict::{Decision, Refusal, Wait};
-use crate::consensus::history::Relation;
 use crate::plant;
+use crate::storage::history::Relation;
 use crate::storage::identity::{Departure, Home};
 
 pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {

@@ -2,10 +2,10 @@
 
 use rpc_core::runtime::Instant;
 
-use crate::consensus::history::{History, Relation};
 use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::Voter;
 use crate::storage::ancestry::{Predecessor, Source};
+use crate::storage::history::{History, Relation};
 use crate::storage::identity::NodeName;
 
 /// Way in which an introduction has arrived.
@@ -84,7 +84,7 @@ impl Report {
             cluster: self.cluster,
             ancestry: info.ancestry.clone(),
             has_writes: info.has_writes,
-            log_end: (!self.is_terse && !info.is_apart).then_some(log_end),
+            log_end: (!self.is_terse && !info.is_apart).then(|| log_end.into()),
             revision: info.revision,
             // A cluster that serves applies its entries in a moment, and often has a tick in flight.
             has_unapplied: self.is_terse || log_end > info.applied && !info.serves,

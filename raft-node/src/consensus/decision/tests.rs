@@ -9,10 +9,10 @@ use super::facts::{RaftFacts, StartupSettings};
 use super::report::{Report, Reports, Via};
 use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
-use crate::consensus::history::Relation;
 use crate::consensus::introduction::{MemberInfo, NodeInfo};
 use crate::consensus::old_copy::LogPosition;
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+use crate::storage::history::Relation;
 use crate::storage::identity::{NodeName, Restore};
 
 const ALL: &[u64] = &[1, 2, 3];

@@ -1,7 +1,7 @@
 //! The order of states. The start, the forced start, `recover` and the advice all ask [`History::compare`].
 
-use crate::consensus::old_copy::LogPosition;
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+use crate::types::LogId;
 
 /// Lineage and position of a state: a member's, one that was set aside, or an import of etcd's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -13,7 +13,7 @@ pub struct History {
     /// Clients may have changed the state since the cluster began.
     pub(crate) has_writes: bool,
     /// `None` if it is not known, or the log has forked.
-    pub(crate) log_end: Option<LogPosition>,
+    pub(crate) log_end: Option<LogId>,
     pub(crate) revision: u64,
     /// The log may have writes beyond `revision`.
     pub(crate) has_unapplied: bool,

@@ -10,32 +10,32 @@ use raft_node::startup::{Predecessor, Source};
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
-use super::layout;
+use crate::operator::layout;
 
 /// Database and log of one member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct EtcdFiles {
+pub(in crate::operator) struct EtcdFiles {
     /// The machines below this number are the voters.
-    pub(super) voter_count: u64,
+    pub(in crate::operator) voter_count: u64,
     /// Revision of the state, and index of its last entry.
-    pub(super) revision: u64,
-    pub(super) keys: Vec<String>,
+    pub(in crate::operator) revision: u64,
+    pub(in crate::operator) keys: Vec<String>,
     /// `etcdutl snapshot restore` has made the files.
-    pub(super) is_restored: bool,
+    pub(in crate::operator) is_restored: bool,
     /// `etcdutl defrag` has rewritten the database, with the same contents.
-    pub(super) is_defragmented: bool,
+    pub(in crate::operator) is_defragmented: bool,
 }
 
 impl EtcdFiles {
-    pub(super) fn version(&self) -> String {
+    pub(in crate::operator) fn version(&self) -> String {
         format!("{}-{}", self.revision, self.is_defragmented)
     }
 
-    pub(super) fn contents(&self) -> String {
+    pub(in crate::operator) fn contents(&self) -> String {
         format!("{}-{}", self.revision, self.keys.len())
     }
 
-    pub(super) fn source(&self) -> Source {
+    pub(in crate::operator) fn source(&self) -> Source {
         Source { cluster: None, revision: self.revision, digest: self.keys.len() as u128 }
     }
 
@@ -50,7 +50,7 @@ impl EtcdFiles {
     }
 
     /// Describes the import at a machine.
-    pub(super) fn import(&self, number: u64) -> Import {
+    pub(in crate::operator) fn import(&self, number: u64) -> Import {
         let membership =
             self.members().membership_of(member_id(number)).expect("only voters have files of etcd");
         Import {
@@ -66,7 +66,12 @@ impl EtcdFiles {
     }
 
     /// Writes the keys into the new storage of a machine.
-    pub(super) async fn fill(&self, runtime: &Runtime, number: u64, disk: Disk) -> Result<(), StartError> {
+    pub(in crate::operator) async fn fill(
+        &self,
+        runtime: &Runtime,
+        number: u64,
+        disk: Disk,
+    ) -> Result<(), StartError> {
         let mut records = Vec::new();
         for key in &self.keys {
             records.push(Ok(Imported::Key {
