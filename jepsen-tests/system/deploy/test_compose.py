@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 from readme.commands import BUILD_SECONDS, commands
+from readme.rollback import see_a_rollback
 from rig import TOP, Rig, eventually
 
 from .compose import NODES, Compose
@@ -18,7 +19,7 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
     for command in commands("Three containers"):
         program, *arguments = command.text.split()
         assert program == "docker-compose"
-        compose.run(*arguments)
+        command.check(compose.run(*arguments).output)
 
     compose.up()
     assert compose.cli("get", "a") == "1"
@@ -38,6 +39,13 @@ def member_urls(rig: Rig, host: str) -> list[list[str]]:
     """Returns the URLs of each member, as listed to a client that has dialled `host`."""
     listed = rig.run("curl", "-fsS", "-d{}", f"-HHost: {host}", "http://127.0.0.1:7380/v3/cluster/member/list")
     return sorted(member.get("clientURLs", []) for member in listed.json()["members"])
+
+
+def test_the_rollback_of_the_readme(rig: Rig) -> None:
+    compose = Compose(rig)
+    compose.env["KV_ENABLE_FAULTS"] = "true"
+    compose.up("--build")
+    see_a_rollback(rig)
 
 
 def test_a_node_without_its_volume_is_unhealthy_until_it_has_rejoined(rig: Rig) -> None:

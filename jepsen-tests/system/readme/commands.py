@@ -18,23 +18,30 @@ class Command:
 
     text: str
     code: int
+    # Lines that the README shows below it.
+    output: list[str]
 
-
-def lines(heading: str) -> list[str]:
-    """Returns the lines for the shell in the section with this heading."""
-    section = (TOP / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    assert blocks, f"the section {heading!r} has no commands"
-    return "".join(blocks).splitlines()
+    def check(self, printed: str) -> None:
+        """Checks that the lines were printed in this order. Numbers among words may differ, and `...` stands for any text."""
+        rest = iter(printed.splitlines())
+        for line in self.output:
+            pattern = line if line.isdigit() else re.sub(r"\d+", r"\\d+", re.escape(line)).replace(r"\.\.\.", ".*")
+            assert any(re.fullmatch(pattern, it) for it in rest), f"`{self.text}` did not print {line!r}:\n{printed}"
 
 
 def commands(heading: str) -> list[Command]:
     """Returns the commands in the section with this heading."""
-    found = []
-    for line in lines(heading):
-        text, _, comment = line.partition(" #")
-        code = re.search(r"exit code (\d+)", comment)
-        found.append(Command(text.strip(), int(code[1]) if code else 0))
+    section = (TOP / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    found: list[Command] = []
+    for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```", section, re.MULTILINE | re.DOTALL):
+        for line in block.splitlines():
+            if kind == "console" and not line.startswith("$ "):
+                found[-1].output.append(line)
+                continue
+            text, _, comment = line.removeprefix("$ ").partition(" #")
+            code = re.search(r"exit code (\d+)", comment)
+            found.append(Command(text.strip(), int(code[1]) if code else 0, []))
+    assert found, f"the section {heading!r} has no commands"
     return found
 
 
