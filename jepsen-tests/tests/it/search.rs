@@ -20,6 +20,7 @@ fn earlier_counterexamples_pass() {
         (Scope::Survivor, "kill:0 start:1 start:2"),
         (Scope::Quorum, "put-image:0"),
         (Scope::Quorum, "kill:1 force:0"),
+        (Scope::Quorum, "force:3 put-image:1"),
         (Scope::Cluster, "force-behind-firewall:0:8"),
     ] {
         let parsed: Vec<Step> = steps.split(' ').map(|step| step.parse().unwrap()).collect();

@@ -78,7 +78,8 @@ fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
 fn has_overtaken(new: &Report, old: &Report) -> bool {
     let is_descendant = new.source().is_some_and(|source| source.cluster == old.cluster);
     is_descendant
-        && new.info.has_writes
+        // A member that does not serve may only lag behind its cluster.
+&& (new.info.has_writes || old.info.serves)
         && old.member_at(new.place()).is_some()
         && new.compare(old) == Relation::Newer
 }
@@ -176,7 +177,7 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     if has_overtaken(own, speaker) {
         return None;
     }
-    if has_overtaken(peer, own) && peer.info.serves && is_in_service(facts) {
+    if has_overtaken(peer, own) && peer.info.serves && own.info.serves {
         return Some(superseded());
     }
     if loses_to(facts, peer) {
