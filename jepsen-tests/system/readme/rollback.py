@@ -24,4 +24,4 @@ def see_a_rollback(rig: Rig) -> None:
             assert isolated["last_log"] > isolated["committed"], "the put is not in the log"
 
     eventually("node 1 has caught up", lambda: first_node()["applied"] > isolated["committed"] + 1)
-    rig.run(rig.kv_client, "get", "balance", "--stale", "--endpoints=127.0.0.1:7301", code=3)
+    rig.run(rig.kv_client, "get", "balance", "--consistency", "stale", "--endpoints=127.0.0.1:7301", code=3)
