@@ -3,6 +3,7 @@
 //!
 //! It depends only on the files of a run (history, plan, summary), so it can be built again from a folder.
 
+mod axis;
 mod chart;
 mod nodes;
 mod page;

@@ -1,7 +1,8 @@
 //! Charts of a run: latency of each operation with the faults as bands, and answers per second.
 
+use super::axis::Axis;
 use super::nodes;
-use super::svg::{Drawing, step};
+use super::svg::Drawing;
 use crate::chronicle::Chronicle;
 use crate::history::{Completion, History, Nemesis, Operation};
 
@@ -24,37 +25,6 @@ const GAP: f64 = 44.0;
 /// Maximum number of points. With more operations, only a sample of the answered ones is drawn, but all
 /// others.
 const POINTS_MAX: usize = 4_000;
-
-/// Horizontal time axis.
-pub(super) struct Axis {
-    pub(super) from: u64,
-    pub(super) to: u64,
-    pub(super) left: f64,
-    pub(super) width: f64,
-}
-
-impl Axis {
-    pub(super) fn x(&self, time: u64) -> f64 {
-        let span = self.to.saturating_sub(self.from).max(1) as f64;
-        let time = time.clamp(self.from, self.to) - self.from;
-        self.left + time as f64 / span * self.width
-    }
-
-    /// Draws labelled grid lines between `top` and `bottom`.
-    pub(super) fn marks(&self, drawing: &mut Drawing, top: f64, bottom: f64, unit: (f64, &str)) {
-        let span = self.to.saturating_sub(self.from).max(1) as f64 / unit.0;
-        let start = self.from as f64 / unit.0;
-        let step = step(span, self.width / 70.0);
-        let mut mark = (start / step).ceil() * step;
-        while mark <= start + span {
-            let x = self.left + (mark - start) / span * self.width;
-            drawing.line("grid", (x, top), (x, bottom));
-            let digits = if step < 1.0 { 1 } else { 0 };
-            drawing.text("middle", (x, bottom + 14.0), &format!("{mark:.digits$} {}", unit.1));
-            mark += step;
-        }
-    }
-}
 
 /// Draws faults, nodes, latency and rate over the whole run.
 pub(super) fn overview(history: &History, chronicle: &Chronicle, size: Size) -> String {

@@ -1,6 +1,6 @@
 //! Lanes of the nodes. The upper half of a lane shows when the node led, and the lower half its faults.
 
-use super::chart::Axis;
+use super::axis::Axis;
 use super::svg::Drawing;
 use crate::chronicle::{Chronicle, NodeState};
 

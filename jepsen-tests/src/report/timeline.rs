@@ -1,6 +1,7 @@
 //! Timeline of the operations on one key around a violation: one lane per client process.
 
-use super::chart::{Axis, Size, class};
+use super::axis::Axis;
+use super::chart::{Size, class};
 use super::svg::Drawing;
 use crate::history::{History, Operation};
 
