@@ -25,11 +25,22 @@ pub(super) enum Part {
 
 /// Checks the cluster, and prints one line.
 pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) -> Exit {
-    let mut verdict = check(context, parts, timeout).await;
-    if verdict.health == Health::NoQuorum && context.is_answered() {
+    let asked = nodes::find(context, timeout).await;
+    let is_any_silent = leader(&asked).is_some_and(|leader| {
+        let mut voters = leader.members.iter().filter(|member| member.voter);
+        voters.any(|voter| answered(&asked).all(|status| status.id != voter.id))
+    });
+    let mut verdict = check(context, asked, parts, timeout).await;
+    let is_doubtful = match verdict.health {
+        // The voter may have died so recently that the leader has not missed it yet.
+        Health::Healthy => is_any_silent,
+        Health::Degraded => false,
         // An election is no reason for an alarm.
+        Health::NoQuorum => context.is_answered(),
+    };
+    if is_doubtful {
         context.runtime.sleep(ELECTION_TIME).await;
-        verdict = check(context, parts, timeout).await;
+        verdict = check(context, nodes::find(context, timeout).await, parts, timeout).await;
     }
     let (word, exit) = match verdict.health {
         Health::Healthy => ("healthy", Exit::Done),
@@ -45,8 +56,12 @@ pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) ->
     printed.err().filter(|_| exit == Exit::Done).unwrap_or(exit)
 }
 
-async fn check(context: &Context, parts: &[Part], timeout: Duration) -> Verdict {
-    let asked = nodes::find(context, timeout).await;
+async fn check(
+    context: &Context,
+    asked: Vec<NodeAnswer<Status>>,
+    parts: &[Part],
+    timeout: Duration,
+) -> Verdict {
     if answered(&asked).next().is_none() {
         return Verdict { health: Health::NoQuorum, reason: context.silence() };
     }
@@ -112,7 +127,7 @@ fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
     }
 }
 
-/// Time in which a cluster with a quorum elects a leader.
+/// Time in which a cluster with a quorum elects a leader, and in which a leader misses a voter.
 const ELECTION_TIME: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
