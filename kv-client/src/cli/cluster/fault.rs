@@ -274,5 +274,5 @@ fn microseconds(text: &str) -> anyhow::Result<u32> {
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// A node holds the delayed packets in its memory.
 const DELAY_MAX: Duration = Duration::from_secs(10);
-const NOT_ENABLED: &str = "does not allow faults. Start the nodes with `kv-server dev --enable-faults`, or with \
-                           `KV_ENABLE_FAULTS=true docker-compose up -d`";
+const NOT_ENABLED: &str = "does not allow faults. Start the nodes with `kv-server dev --enable-faults`, with \
+                           `KV_ENABLE_FAULTS=true docker-compose up -d`, or with the setting `enable_faults`";

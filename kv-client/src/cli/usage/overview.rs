@@ -8,7 +8,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Many keys, and their past", &["import", "export", "batch", "history", "audit", "revert"]),
     ("Coordination", &["lock", "elect", "lease", "flow"]),
     ("Monitoring", &["status", "health", "wait", "du", "top", "slow", "trace", "bench"]),
-    ("Cluster", &["member", "leader", "snapshot", "follow", "admin"]),
+    ("Cluster", &["member", "leader", "snapshot", "follow", "admin", "fault"]),
     ("Access", &["user", "role", "auth", "key"]),
     ("This program", &["help", "man", "completions", "version"]),
 ];
