@@ -48,3 +48,22 @@ def test_the_folder_of_another_node_is_refused(rig: Rig, cluster: Cluster) -> No
     cluster.node_options[2] = {"data": cluster.data(1), "listen": rig.address(), "http": None}
     rig.run(*cluster.command(2), code=7)
     rig.run(rig.kv_server, "inspect", cluster.data(1))
+
+
+def test_a_failed_restore_on_a_new_volume_starts_no_empty_cluster(rig: Rig) -> None:
+    new = Cluster(rig, 1)
+    new.data(1).mkdir(parents=True)
+    identity = flags({name: new.settings(1)[name] for name in ("id", "members", "data")})
+    rig.run(rig.kv_server, "restore", "no-such-file", *identity, code=1)
+    new.start()
+    new.processes[1].wait_for_output("expects the data of a restore", 20)
+
+    new.stop()
+    rig.run(rig.kv_server, "set-aside", new.data(1))
+    new.up().kv("get", "key", code=3)
+
+
+def test_the_check_misses_a_voter_that_has_just_died(cluster: Cluster) -> None:
+    eventually("a healthy cluster", lambda: cluster.kv("status", "--check"))
+    cluster.kill(cluster.leader() % 3 + 1)
+    assert cluster.kv("status", "--check", code=None).code in (4, 5)

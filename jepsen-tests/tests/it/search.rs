@@ -16,6 +16,7 @@ fn earlier_counterexamples_pass() {
         (Scope::Folder, "restore-member:0 start:0 put-member-back:0"),
         (Scope::Folder, "restore-member:0 start:0 recover:0"),
         (Scope::Folder, "set-aside:0 start:0 recover:0"),
+        (Scope::Folder, "set-aside:0 restore-fails:0 start:0 delete-member:0"),
         (Scope::Survivor, "start:1 start:2 kill:0"),
         (Scope::Survivor, "kill:0 start:1 start:2"),
         (Scope::Quorum, "put-image:0"),

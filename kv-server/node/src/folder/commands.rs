@@ -101,7 +101,7 @@ impl DataFolder {
         later.into_iter().find(|(_, history)| !is_included(history.as_ref())).map(|(name, _)| name)
     }
 
-    /// Records that data was set aside for a restore or a recovery. If that fails, the node does not start empty.
+    /// Records that a folder without keys is meant for a restore or a recovery. If that fails, the node does not start empty.
     ///
     /// # Errors
     /// Fails if the disk fails.
@@ -109,7 +109,11 @@ impl DataFolder {
         let is_emptied =
             |state: FolderState| !state.own.has_keys() && state.asides.iter().any(|it| it.data.has_keys());
         // The restore reports a folder that cannot be read.
-        if self.state().is_ok_and(is_emptied) { self.await_restore() } else { Ok(()) }
+        if self.check_vacant().is_ok() || self.state().is_ok_and(is_emptied) {
+            self.await_restore()
+        } else {
+            Ok(())
+        }
     }
 
     /// Creates a storage for a restore or a recovery. No node opens it before [`DataFolder::finish_restore`].

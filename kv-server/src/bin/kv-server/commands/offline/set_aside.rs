@@ -75,5 +75,9 @@ fn history(folder: &Path) -> Option<History> {
 /// Becomes the owner of `data`, and keeps its node from starting empty if the command fails from here on.
 pub(super) fn announce_restore(data: &Path) -> Result<(), Exit> {
     owner::act_for(data)?;
+    // Scripts take an existing folder for a finished restore, so a failed one creates none.
+    if !data.is_dir() {
+        return Ok(());
+    }
     data_folder::at(data).announce_restore().map_err(|error| data_folder::failed(data, error))
 }
