@@ -68,8 +68,8 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
     match refusal {
         Refusal::OnlyEtcd => ONLY_ETCD.to_owned(),
         Refusal::EtcdBelow(name) => format!(
-            "it has the data of etcd in {}. To take that over, give that path to `kv-server etcd` as --data-dir. If it is an old \
-             copy, move it out of the data folder",
+            "it has the data of etcd in {}. To take that over, give that path to `kv-server etcd` as --data-dir, or use \
+             `etcdctl snapshot save` and `kv-server restore`. If it is an old copy, move it out of the data folder",
             quoted(&data.join(name))
         ),
         // A database that cannot be imported must fail before anything has moved.
