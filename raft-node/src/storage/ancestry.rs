@@ -67,11 +67,6 @@ impl Predecessor {
     /// Id that no member of etcd has.
     pub const UNKNOWN: u64 = 0;
 
-    /// Returns the place of its last entry, in the order of Raft's elections.
-    pub(crate) fn position(&self) -> (u64, u64) {
-        (self.term, self.index)
-    }
-
     pub(crate) fn has_voter(&self, member: u64) -> bool {
         self.voters.iter().any(|(voter, _)| *voter == member)
     }

@@ -1,5 +1,7 @@
 //! The order of states. The start, the forced start, `recover` and the advice all ask [`History::compare`].
 
+use openraft::impls::leader_id_adv::LeaderId;
+
 use crate::storage::ancestry::{Ancestry, Predecessor, Source};
 use crate::types::LogId;
 
@@ -33,6 +35,16 @@ pub enum Relation {
 }
 
 impl History {
+    /// State of a node without data.
+    pub const EMPTY: Self = Self {
+        cluster: None,
+        ancestry: None,
+        has_writes: false,
+        log_end: None,
+        revision: 0,
+        has_unapplied: false,
+    };
+
     /// Returns how this state relates to `other`. What cannot be proven counts as diverged.
     pub fn compare(&self, other: &Self) -> Relation {
         match (self.includes(other), other.includes(self)) {
@@ -68,7 +80,7 @@ impl History {
         let Some(source) = older.source().filter(|_| !older.has_writes) else { return false };
         let continues_etcd = matches!(
             (self.predecessor(), older.predecessor()),
-            (Some(late), Some(early)) if late.cluster == early.cluster && late.position() > early.position()
+            (Some(late), Some(early)) if late.compare(early) == Relation::Newer
         );
         let is_origin = source.cluster.is_some() && source.cluster == self.cluster;
         self.source() == Some(source)
@@ -88,6 +100,24 @@ impl History {
 
     fn predecessor(&self) -> Option<&Predecessor> {
         self.ancestry.as_ref()?.predecessor.as_ref()
+    }
+}
+
+impl Predecessor {
+    /// Returns how the log of this member of etcd relates to that of `other`.
+    pub(crate) fn compare(&self, other: &Self) -> Relation {
+        self.history().compare(&other.history())
+    }
+
+    fn history(&self) -> History {
+        // etcd has one leader in a term, so its entries name none.
+        let leader = LeaderId { term: self.term, node_id: 0 };
+        History {
+            cluster: Some(self.cluster.into()),
+            has_writes: true,
+            log_end: Some(LogId::new(leader, self.index)),
+            ..History::EMPTY
+        }
     }
 }
 

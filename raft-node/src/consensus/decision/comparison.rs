@@ -30,11 +30,11 @@ impl Comparison {
     pub(crate) fn of(facts: &Facts<'_>, decision: &Decision) -> Option<Self> {
         let own = &facts.own;
         let cluster = decision.other_cluster()?;
-        let peer = facts.heard().filter(|peer| peer.cluster == Some(cluster)).max_by_key(|peer| {
-            // Members that serve take turns at being ahead, so the address chooses among them.
-            let revision = if peer.info.serves { u64::MAX } else { peer.info.revision };
-            (revision, peer.place())
-        })?;
+        let members = || facts.heard().filter(|peer| peer.cluster == Some(cluster));
+        // Members that serve take turns at being ahead, so the address chooses among them.
+        let serving = members().filter(|peer| peer.info.serves).max_by_key(|peer| peer.place());
+        let peer = serving.or_else(|| Report::newest(members()))?;
+
         let side =
             |node: &Report| Side { ancestry: node.info.ancestry.clone(), has_writes: node.info.has_writes };
         Some(Self {

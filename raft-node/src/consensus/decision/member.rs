@@ -274,7 +274,8 @@ fn succeeds(new: &Report, old: &Report) -> bool {
     }
 }
 
-/// Reasons for a cluster to outlast a rival, the strongest first. Both sides compute the same order.
+/// Reasons for a cluster to outlast a rival, the strongest first. It applies if neither [`has_overtaken`] the other.
+/// Each side computes it alone, and may run another release, so this order is a part of the protocol.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Strength {
     /// It was restored from the rival, and other members have joined it since. A single node may be a mistake.

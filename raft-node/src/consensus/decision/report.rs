@@ -77,6 +77,14 @@ impl Report {
         self.history().compare(&other.history())
     }
 
+    /// Returns a node whose state is older than that of none of the others.
+    pub(super) fn newest<'r>(nodes: impl Iterator<Item = &'r Self>) -> Option<&'r Self> {
+        let mut nodes: Vec<&Self> = nodes.collect();
+        // Reports arrive in any order, and the advice must not change with it.
+        nodes.sort_by_key(|node| node.place());
+        nodes.into_iter().reduce(|best, next| if best.compare(next).has_all() { best } else { next })
+    }
+
     fn history(&self) -> History {
         let info = &self.info;
         let log_end = info.last_entry.map_or(info.applied, |last| last.position.max(info.applied));
@@ -146,7 +154,7 @@ impl Report {
 
     /// Returns whether the node's cluster has never had any data.
     pub(super) fn is_blank(&self) -> bool {
-        self.began_empty() && !self.info.has_writes
+        self.cluster.is_some() && self.history().compare(&History::EMPTY) == Relation::Same
     }
 
     /// Returns the member of etcd from whose folder the node's cluster was made.

@@ -5,6 +5,7 @@
 
 use super::report::Report;
 use crate::storage::ancestry::Predecessor;
+use crate::storage::history::Relation;
 
 /// Returns whether `node` must not serve beside `restored`, which still gathers its members.
 pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
@@ -30,7 +31,7 @@ pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
 /// Returns whether `restored` goes on as if `node` had an empty folder. Beside an upstart with more revisions than it has
 /// itself, both wait for an operator.
 pub(super) fn counts_as_empty(node: &Report, restored: &Report) -> bool {
-    is_rival_cluster(node, restored) && (!node.info.has_writes || is_emptier(node, restored))
+    is_rival_cluster(node, restored) && (restored.compare(node).has_all() || is_emptier(node, restored))
 }
 
 /// Returns whether `restored` keeps running beside `node`, although the cluster of that node has a quorum.
@@ -39,6 +40,7 @@ pub(super) fn is_outlasted(node: &Report, restored: &Report) -> bool {
     is_rival_cluster(node, restored) || is_awaited && is_emptier(node, restored)
 }
 
+/// Breaks the tie between diverged states. It gives up no write: only an operator sets the data of `node` aside.
 fn is_emptier(node: &Report, restored: &Report) -> bool {
     node.began_empty() && restored.source().is_some_and(|source| node.info.revision < source.revision)
 }
@@ -54,10 +56,10 @@ fn has_overlooked(node: &Report, restored: &Report) -> bool {
     let (Some(early), Some(late)) = (node.predecessor(), restored.predecessor()) else { return false };
     let has_known =
         early.has_voter(late.member) || early.has_removed(late.member) || is_at_voter(restored, early);
-    early.cluster == late.cluster && early.position() < late.position() && !has_known
+    early.compare(late) == Relation::Older && !has_known
 }
 
-/// Returns whether `node` runs at the address of another voter that `takeover` names.
+/// Returns whether `node` runs at the address of another voter that `importer` names.
 fn is_at_voter(node: &Report, importer: &Predecessor) -> bool {
     importer.voters.iter().any(|(member, address)| *member != importer.member && node.place() == address)
 }

@@ -30,11 +30,6 @@ impl Survivors {
         }
 
         let ahead = mates().filter(|mate| !own.compare(mate).has_all());
-        let mut ahead: Vec<&Report> = ahead.collect();
-        // Reports arrive in any order, and the advice must not change with it.
-        ahead.sort_by_key(|mate| mate.place());
-        let newest =
-            ahead.into_iter().reduce(|best, next| if best.compare(next).has_all() { best } else { next });
-        newest.map_or(Self::Behind, |mate| Self::Ahead(mate.place().to_owned()))
+        Report::newest(ahead).map_or(Self::Behind, |mate| Self::Ahead(mate.place().to_owned()))
     }
 }

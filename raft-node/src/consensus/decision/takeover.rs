@@ -13,12 +13,13 @@ use super::report::Report;
 use super::rival_cluster;
 use super::verdict::{Absent, Obstacle, Wait};
 use crate::storage::ancestry::Predecessor;
+use crate::storage::history::Relation;
 
 /// Returns whether `own` and `peer` continue one log of etcd, so that their states may differ. At the same place of that
 /// log, they must not.
 pub(super) fn are_mates(own: &Report, peer: &Report) -> bool {
     let (Some(own), Some(other)) = (own.predecessor(), peer.predecessor()) else { return false };
-    own.cluster == other.cluster && own.position() != other.position()
+    matches!(own.compare(other), Relation::Older | Relation::Newer)
 }
 
 /// Returns whether the cluster of `peer` has begun with all that `own` has imported, and has a place for this node.
@@ -30,9 +31,7 @@ pub(super) fn is_included(own: &Report, peer: &Report) -> bool {
 /// Returns what keeps this node from serving.
 pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bool) -> Option<Wait> {
     let successors = facts.peers().filter(|peer| !peer.info.is_restoring && is_included(&facts.own, peer));
-    if let Some(peer @ Report { cluster: Some(cluster), .. }) =
-        successors.max_by_key(|peer| peer.info.applied)
-    {
+    if let Some(peer @ Report { cluster: Some(cluster), .. }) = Report::newest(successors) {
         return Some(Wait::Successor { address: peer.place().to_owned(), cluster: *cluster });
     }
 
@@ -83,8 +82,11 @@ pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bo
     (!absent.is_empty()).then_some(Wait::Heirs(absent))
 }
 
-/// Returns whether `takeover` lets `other` serve, once it has heard of it.
+/// Returns whether `importer` lets `other` serve, once it has heard of it.
 fn yields_to(importer: &Predecessor, other: &Predecessor) -> bool {
-    !importer.has_removed(other.member)
-        && (other.position(), other.member) > (importer.position(), importer.member)
+    let goes_later = match importer.compare(other) {
+        Relation::Same => importer.member < other.member,
+        relation => relation == Relation::Older,
+    };
+    goes_later && !importer.has_removed(other.member)
 }
