@@ -197,6 +197,8 @@ pub struct Glance {
     pub configured: u64,
     /// `None` if it has never belonged to a cluster.
     pub cluster: Option<u128>,
+    /// Lineage of its state. The position is not known.
+    pub history: History,
     /// State from which that cluster was restored.
     pub source: Option<Source>,
     /// Revision before the cluster's first write, or 0 if that is not known.
@@ -225,13 +227,22 @@ pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
         Some(Transit::Departed(departure)) => Some(departure.clone()),
         _ => None,
     };
+    let is_unserved = matches!(transit, Some(Transit::Restored(_)));
+    let has_writes = departure.as_ref().map_or(cluster.is_some() && !is_unserved, |it| it.has_writes);
     Ok(Some(Glance {
         configured,
         cluster,
+        history: History {
+            cluster,
+            ancestry: ancestry.clone(),
+            has_writes,
+            has_unapplied: true,
+            ..History::EMPTY
+        },
         source: ancestry.as_ref().and_then(|ancestry| ancestry.source),
         first_revision: ancestry.as_ref().map_or(0, |ancestry| ancestry.revision),
         continues_etcd: ancestry.is_some_and(|ancestry| ancestry.predecessor.is_some()),
-        is_unserved: matches!(transit, Some(Transit::Restored(_))),
+        is_unserved,
         is_settled: cluster.is_some() && transit.is_none(),
         home: departure.as_ref().map(|departure| departure.home.clone()).or(rival),
         departure,

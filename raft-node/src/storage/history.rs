@@ -45,6 +45,22 @@ impl History {
         has_unapplied: false,
     };
 
+    /// Returns a state that was not read, so it may have any writes. It is only known to include `source`.
+    pub fn unread(source: Option<Source>) -> Self {
+        Self {
+            cluster: Some(UNKNOWN_CLUSTER),
+            ancestry: Some(Ancestry { source, ..Ancestry::founded(None) }),
+            has_writes: true,
+            has_unapplied: true,
+            ..Self::EMPTY
+        }
+    }
+
+    /// Returns whether clients may have changed the state since its cluster began.
+    pub fn has_writes(&self) -> bool {
+        self.has_writes
+    }
+
     /// Returns how this state relates to `other`. What cannot be proven counts as diverged.
     pub fn compare(&self, other: &Self) -> Relation {
         match (self.includes(other), other.includes(self)) {
@@ -127,3 +143,6 @@ impl Relation {
         matches!(self, Self::Same | Self::Newer)
     }
 }
+
+/// Stand-in for the id of a cluster. Real ones are random.
+const UNKNOWN_CLUSTER: u128 = u128::MAX;

@@ -196,9 +196,7 @@ pub(super) fn takes_over(state: &FolderState, etcd: EtcdFiles) -> Result<bool, R
         return Ok(false);
     }
 
-    // An import that has never served has nothing that etcd did not have.
-    let is_import = !matches!(state.takeover, Takeover::Absent) && !state.own.has_served();
-    if state.own.has_keys() && !is_import {
+    if !state.etcd_history().compare(&state.own.history()).has_all() {
         return match etcd {
             // A restore since the last start is an order for this one.
             EtcdFiles::Arrived { is_restored: true } => Ok(true),

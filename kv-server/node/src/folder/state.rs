@@ -3,6 +3,7 @@
 use std::io;
 
 use raft_node::offline::{self, Glance};
+use raft_node::startup::History;
 
 use super::mark::{self, Marking};
 use super::names::{
@@ -120,6 +121,12 @@ impl FolderState {
             .collect()
     }
 
+    /// Returns the history of etcd's files, without reading them. After a takeover, they include what the node began with.
+    pub(super) fn etcd_history(&self) -> History {
+        let import = self.own.glance().filter(|_| !matches!(self.takeover, Takeover::Absent));
+        History::unread(import.and_then(|own| own.source))
+    }
+
     /// Returns the newest set-aside folder that may have writes of clients.
     pub(super) fn served_aside(&self) -> Option<&Aside> {
         self.asides.iter().rfind(|aside| aside.data.has_served())
@@ -154,21 +161,22 @@ impl Data {
         }
     }
 
+    pub(super) fn history(&self) -> History {
+        match self {
+            Self::Missing | Self::Unfinished | Self::Nameless => History::EMPTY,
+            Self::Unreadable => History::unread(None),
+            Self::Node(node) => node.history.clone(),
+        }
+    }
+
     /// Returns whether the storage may have writes of clients.
     pub(super) fn has_served(&self) -> bool {
-        match self {
-            Self::Missing | Self::Unfinished | Self::Nameless => false,
-            Self::Unreadable => true,
-            Self::Node(node) => match &node.departure {
-                Some(departure) => departure.has_writes,
-                None => node.cluster.is_some() && !node.is_unserved,
-            },
-        }
+        self.history().has_writes()
     }
 
     /// Returns whether the storage may have keys, from clients or from a restore.
     pub(super) fn has_keys(&self) -> bool {
-        self.has_served() || self.glance().is_some_and(|node| node.source.is_some())
+        !History::EMPTY.compare(&self.history()).has_all()
     }
 }
 
