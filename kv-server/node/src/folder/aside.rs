@@ -31,7 +31,7 @@ pub(super) fn set_aside(volume: &dyn Volume, by: By) -> io::Result<String> {
     begin(volume)?;
     let moved = volume.list(MOVING)?;
     // A script may have made a new `member/` since an interruption.
-    for name in movable(volume)?.iter().filter(|name| *name != MEMBER || !moved.contains(name)) {
+    for name in movable(volume, by)?.iter().filter(|name| *name != MEMBER || !moved.contains(name)) {
         volume.rename(name, &inside(MOVING, name))?;
     }
 
@@ -73,7 +73,7 @@ pub(super) fn discard(volume: &dyn Volume) -> io::Result<()> {
 }
 
 /// Returns the names that go aside.
-pub(super) fn movable(volume: &dyn Volume) -> io::Result<Vec<String>> {
+pub(super) fn movable(volume: &dyn Volume, by: By) -> io::Result<Vec<String>> {
     // A forced start replaces only the storage.
     let is_forced = matches!(Forcing::read(volume)?, Forcing::Begun(_));
     let is_imported = Takeover::read(volume)?.record().is_some();
@@ -82,7 +82,8 @@ pub(super) fn movable(volume: &dyn Volume) -> io::Result<Vec<String>> {
         MEMBER => !is_forced && volume.size(TAKEOVER_RECORD).is_none(),
         // Imported files stay, and stand for the copy that the node gets from its cluster.
         MARK_RECORD => !is_forced && !is_imported,
-        AWAITS_RESTORE => !is_forced,
+        // Only an operator calls a restore off.
+        AWAITS_RESTORE => matches!(by, By::Operator),
         name => name == UNFINISHED || names::is_storage(name),
     });
     Ok(found)

@@ -48,7 +48,7 @@ impl DataFolder {
             self.repair(&|_| ())?;
         }
         let state = self.state()?;
-        if aside::movable(volume)?.is_empty() && !state.is_moving && state.etcd.is_none() {
+        if aside::movable(volume, By::Operator)?.is_empty() && !state.is_moving && state.etcd.is_none() {
             return Err(Refusal::NoData.into());
         }
 
@@ -61,7 +61,7 @@ impl DataFolder {
             aside::begin(volume)?;
             Takeover::Absent.write(volume)?;
         }
-        if aside::movable(volume)?.is_empty() && !state.is_moving {
+        if aside::movable(volume, By::Operator)?.is_empty() && !state.is_moving {
             return Ok(SetAside { name: None, keeps_etcd });
         }
         if !keeps_etcd {
@@ -82,7 +82,7 @@ impl DataFolder {
         if is_retry || found.iter().all(|name| names::is_bystander(name)) {
             return Ok(());
         }
-        let has_data = has(MOVING) || !aside::movable(&*self.volume)?.is_empty();
+        let has_data = has(MOVING) || !aside::movable(&*self.volume, By::Node)?.is_empty();
         let names = found.into_iter().filter(|name| !names::is_bystander(name)).collect();
         Err(Refusal::Occupied { has_data, names }.into())
     }

@@ -159,9 +159,7 @@ pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusa
         _ => {}
     }
 
-    // Such a node has nothing to set aside but the file that keeps it from bootstrapping an empty cluster.
-    let is_waiting = state.awaits_restore && !state.own.has_served() && !state.own.has_keys();
-    if matches!(state.mark, Marking::Deleted { .. }) && !is_cleaned_up(state, orders) && !is_waiting {
+    if matches!(state.mark, Marking::Deleted { .. }) && !is_cleaned_up(state, orders) {
         if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
             return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
         }

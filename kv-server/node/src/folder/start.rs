@@ -141,7 +141,7 @@ impl DataFolder {
 
         let lock = volume.lock()?;
         Takeover::Chosen.write(volume)?;
-        if !aside::movable(volume)?.is_empty() {
+        if !aside::movable(volume, By::Node)?.is_empty() {
             tell(&moved("member/ has other data of etcd", &aside::set_aside(volume, By::Node)?));
         }
         drop(lock);
