@@ -215,7 +215,7 @@ async fn fed(client: &Client, mut command: Command, input: &[u8]) -> (Option<i32
 }
 
 #[tokio::test]
-async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_nothing_behind() {
+async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_no_data_behind() {
     let client = Client::start();
     let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
     let mut source = single(port, &folder.path().join("source")).spawn().unwrap();
@@ -244,7 +244,8 @@ async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_nothing_behind() 
             let (code, said) = fed(&client, command, input).await;
             assert!(code == Some(1) && said.contains(part), "{code:?}: {said}");
         }
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 1, "only the old folder is there");
+        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2, "no copy is left");
+        assert_eq!(std::fs::read_dir(&data).unwrap().count(), 1, "only the guard is there");
     }
     let (code, said) = fed(&client, verify(), &whole).await;
     assert!(code == Some(0) && said.starts_with("stdin: complete"), "{code:?}: {said}");

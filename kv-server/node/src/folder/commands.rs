@@ -102,18 +102,16 @@ impl DataFolder {
     }
 
     /// Records that a folder without keys is meant for a restore or a recovery. If that fails, the node does not start empty.
+    /// Creates the folder if it is missing.
     ///
     /// # Errors
     /// Fails if the disk fails.
     pub fn announce_restore(&self) -> Result<(), FolderError> {
-        let is_emptied =
-            |state: FolderState| !state.own.has_keys() && state.asides.iter().any(|it| it.data.has_keys());
-        // The restore reports a folder that cannot be read.
-        if self.check_vacant().is_ok() || self.state().is_ok_and(is_emptied) {
-            self.await_restore()
-        } else {
-            Ok(())
+        // No node starts in a folder that cannot be read, and the restore reports it.
+        if self.state().is_ok_and(|state| !state.own.has_keys() && !state.has_only_etcd()) {
+            self.await_restore()?;
         }
+        Ok(())
     }
 
     /// Creates a storage for a restore or a recovery. No node opens it before [`DataFolder::finish_restore`].

@@ -473,6 +473,28 @@ pub(crate) struct FounderArgs {
 }
 
 impl FounderArgs {
+    /// Returns the flags `--data` and `--config` alone.
+    pub(crate) fn with_target(data: Option<PathBuf>, config: Option<String>) -> Self {
+        Self { id: None, members: None, data, key_file: None, config }
+    }
+
+    /// Returns the data folder, even if other settings are wrong.
+    pub(crate) fn target(&self) -> Option<PathBuf> {
+        let environment = |name: &str| std::env::var(name).ok();
+        let home = environment("HOME");
+        let path = |text: &str| path_of(text, home.as_deref());
+        let in_variable = || {
+            let only_data = |name: &str| environment(name).filter(|_| name == variable_name("data"));
+            Settings::collect(None, vec![("data", None)], only_data).ok()?.required("data", path).ok()
+        };
+        let in_file = || {
+            let config = self.config().or_else(|| environment(&variable_name("config")))?;
+            let settings = file::read(&path(config.trim()).ok()?).ok()?;
+            path(&settings.iter().find(|setting| setting.key == "data")?.text).ok()
+        };
+        self.data.clone().or_else(in_variable).or_else(in_file)
+    }
+
     /// Returns the file of `--config`.
     pub(crate) fn config(&self) -> Option<String> {
         self.config.clone()

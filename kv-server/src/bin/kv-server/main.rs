@@ -104,7 +104,15 @@ fn verb() -> Verb {
     if is_named("etcd") {
         return Verb::Etcd(as_etcd::EtcdArgs { flags: std::env::args_os().skip(1).collect() });
     }
-    Cli::try_parse().unwrap_or_else(|error| guesses::advise(error).exit()).command
+    let error = match Cli::try_parse() {
+        Ok(cli) => return cli.command,
+        Err(error) => error,
+    };
+    // A request for help is an error too, but goes to stdout.
+    if error.use_stderr() {
+        offline::guard::after_usage_error();
+    }
+    guesses::advise(error).exit()
 }
 
 fn main() -> ExitCode {

@@ -17,13 +17,13 @@ use crate::config::backup::BackupArgs;
 use crate::config::{FounderArgs, FounderConfig};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
-use crate::process::owner;
 use crate::process::runtime::run;
 
 mod backup_list;
 mod findings;
 mod from_backups;
 pub(crate) mod from_etcd;
+pub(crate) mod guard;
 pub(crate) mod hand_back;
 pub(crate) mod read_only;
 mod report;
@@ -158,11 +158,11 @@ pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
 /// Creates the data folder of the first member of a new cluster from a snapshot.
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
     let RestoreArgs { file, backups, new, output } = args;
-    let Some(file) = file else { return from_backups::restore(backups, new, output) };
-    let FounderConfig { founder, members, others, data, key_file, .. } = FounderConfig::load(new)?;
+    let Some(file) = file else { return from_backups::restore(backups, &new, output) };
+    let FounderConfig { founder, members, others, data, key_file, .. } = guard::load(&new, None)?;
     // Only root may be able to read the file.
     let source = Source::open(&file, &data);
-    set_aside::announce_restore(&data)?;
+    guard::announce(&data, None)?;
     if file == Path::new("latest") && !file.exists() {
         return Err(Exit::Arguments(
             "there is no file `latest`; for the newest backup, use --until latest".to_owned(),
@@ -174,7 +174,7 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
     let mut file = source.into_file()?;
     let mut notes = Vec::new();
     let founded = run(async |runtime| {
-        // Verify first: a damaged snapshot must not leave a new folder behind.
+        // Verify first: a damaged snapshot must not leave a storage behind.
         let copy = file.try_clone().map_err(|error| failed(&name, error))?;
         let from_etcd = if is_etcd {
             let snapshot = Snapshot::open(copy).map_err(|error| failed(&name, error))?;
@@ -213,13 +213,8 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
         set_aside::check_source(&from, None)?;
         return report::recovery(&from, &inspection, output);
     }
-    let FounderConfig { founder, others, data, key_file, .. } = FounderConfig::load(new)?;
-    // A new folder takes the place of the old one, so it gets the same owner. Only root may be able to create it.
-    if data.exists() {
-        set_aside::announce_restore(&data)?;
-    } else {
-        owner::act_for_with_all_rights(&from)?;
-    }
+    let FounderConfig { founder, others, data, key_file, .. } = guard::load(&new, Some(&from))?;
+    guard::announce(&data, Some(&from))?;
     data_folder::refuse_etcd(&from)?;
     set_aside::check_source(&from, Some(&data))?;
     let mut notes = Vec::new();

@@ -18,8 +18,8 @@ use rpc_core::runtime::Runtime;
 use serde::Serialize;
 
 use super::backup_list::catalogues;
+use super::guard;
 use super::report::{Format, count, print_json};
-use super::set_aside;
 use crate::config::backup::BackupArgs;
 use crate::config::settings::ConfigError;
 use crate::config::{FounderArgs, FounderConfig, backup_location};
@@ -84,18 +84,18 @@ pub(super) fn verify(args: ChainArgs, config: Option<String>, format: Format) ->
 }
 
 /// Prepares the data folder of one member of a new cluster.
-pub(super) fn restore(args: ChainArgs, new: FounderArgs, format: Format) -> Result<(), Exit> {
+pub(super) fn restore(args: ChainArgs, new: &FounderArgs, format: Format) -> Result<(), Exit> {
     let location = backup_location(args.location.clone(), new.config());
     let FounderConfig { founder, members, others, first_id, data, format_level_max, .. } =
-        FounderConfig::load(new)?;
+        guard::load(new, None)?;
     let is_first = founder.id == first_id;
-    set_aside::announce_restore(&data)?;
+    guard::announce(&data, None)?;
     let location = location?;
     let folder = data_folder::at(&data);
     let unusable = |error| data_folder::failed(&data, error);
     folder.check_vacant().map_err(unusable)?;
     let load = async |runtime: &Runtime, archive: Archive| {
-        // Verify first: a damaged backup must not leave a new folder behind.
+        // Verify first: a damaged backup must not leave a storage behind.
         let verified = Verified::find(runtime, archive, &args).await?;
         if !is_first {
             folder.await_restore().map_err(unusable)?;

@@ -71,13 +71,3 @@ pub(super) fn check_source(source: &Path, target: Option<&Path>) -> Result<(), E
 fn history(folder: &Path) -> Option<History> {
     read_only::with_copy(folder, async |runtime, copy| Ok(offline::history(runtime, copy).await.ok())).ok()?
 }
-
-/// Becomes the owner of `data`, and keeps its node from starting empty if the command fails from here on.
-pub(super) fn announce_restore(data: &Path) -> Result<(), Exit> {
-    owner::act_for(data)?;
-    // Scripts take an existing folder for a finished restore, so a failed one creates none.
-    if !data.is_dir() {
-        return Ok(());
-    }
-    data_folder::at(data).announce_restore().map_err(|error| data_folder::failed(data, error))
-}
