@@ -52,11 +52,12 @@ def test_the_folder_of_another_node_is_refused(rig: Rig, cluster: Cluster) -> No
 
 def test_a_failed_restore_on_a_new_volume_starts_no_empty_cluster(rig: Rig) -> None:
     new = Cluster(rig, 1)
-    new.data(1).mkdir(parents=True)
     identity = flags({name: new.settings(1)[name] for name in ("id", "members", "data")})
     rig.run(rig.kv_server, "restore", "no-such-file", *identity, code=1)
     new.start()
     new.processes[1].wait_for_output("expects the data of a restore", 20)
+    for command in (["get", "key"], ["put", "key", "value"], ["status", "--check"]):
+        new.kv("--timeout=1s", *command, code=5, says="waiting for restored data")
 
     new.stop()
     rig.run(rig.kv_server, "set-aside", new.data(1))

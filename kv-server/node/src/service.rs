@@ -250,7 +250,9 @@ impl Running {
 
     /// Returns the cluster of this node.
     pub(crate) fn cluster(&self) -> Result<u128, KvError> {
-        self.node.cluster().ok_or_else(|| KvError::NotMember { phase: self.node.status().phase.to_string() })
+        self.node.cluster().ok_or_else(|| KvError::NotMember {
+            phase: readiness::phase_text(&self.node, &self.node.status().phase),
+        })
     }
 }
 

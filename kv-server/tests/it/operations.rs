@@ -255,6 +255,29 @@ async fn a_snapshot_comes_from_a_pipe_and_a_damaged_one_leaves_no_data_behind() 
     assert_eq!(client.get(port, "k").await, Some(bytes("v")));
 }
 
+#[tokio::test]
+async fn a_node_waits_for_its_data_however_early_the_restore_has_failed() {
+    let client = Client::start();
+    for (line, code) in [
+        ("restore missing --id 1 --members 1=127.0.0.1:1 --data new", 1),
+        ("recover missing --id 1 --members 1=127.0.0.1:1 --data new", 1),
+        ("restore missing --config misspelled.toml", 2),
+        ("restore --misspelled --data=new", 2),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("misspelled.toml"), "di = 1\ndata = 'new'").unwrap();
+        let mut command = kv_server(&line.split(' ').collect::<Vec<_>>());
+        command.current_dir(folder.path());
+        assert_eq!(client.failure(command).await.0, code, "{line}");
+
+        let port = free_ports(1);
+        let _node = single(port, &folder.path().join("new")).spawn().unwrap();
+        let waiting =
+            async || client.status(port).await.filter(|it| it.phase.contains("waiting for restored data"));
+        assert_eq!(client.eventually(line, waiting).await.cluster, None);
+    }
+}
+
 /// The port writes the file, and `restore` reads it, so both must have the format of etcd's own programs, which
 /// `jepsen-tests/system/etcd/test_etcdctl.py` checks.
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use kv_client::api::KvError;
 use raft_node::Node;
-use raft_node::startup::{Decision, Wait};
+use raft_node::startup::{Decision, Obstacle, Wait};
 use raft_node::status::{Phase, Role, Status};
 use rpc_core::runtime::Instant;
 
@@ -61,6 +61,12 @@ pub(crate) fn stall(node: &Node<KvMachine>) -> Option<String> {
 /// Returns the phase for people, or the cause of a wait that no phase names.
 pub(crate) fn phase_text(node: &Node<KvMachine>, phase: &Phase) -> String {
     match node.decision() {
+        Decision::Wait(Wait::Founders(absent))
+            if matches!(phase, Phase::Forming { .. })
+                && absent.iter().any(|it| it.obstacle == Obstacle::AwaitsRestore) =>
+        {
+            AWAITS_RESTORE.to_owned()
+        }
         Decision::Wait(Wait::Cluster | Wait::Founder | Wait::Founders(_)) => phase.to_string(),
         Decision::Wait(wait) if !matches!(phase, Phase::Draining | Phase::Stopped(_)) => wait.to_string(),
         _ => phase.to_string(),
@@ -70,3 +76,6 @@ pub(crate) fn phase_text(node: &Node<KvMachine>, phase: &Phase) -> String {
 fn has_failed(status: &Status) -> bool {
     matches!(&status.phase, Phase::Stopped(reason) if reason.failure().is_some())
 }
+
+const AWAITS_RESTORE: &str = "waiting for restored data: complete `kv-server restore` or `recover`, or run \
+                              `kv-server set-aside` to start empty. The node's log has the steps";

@@ -5,6 +5,7 @@ use kv_client::api::{Hint, KvError, Limited};
 use raft_node::Node;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
 
+use super::readiness;
 use crate::machine::KvMachine;
 
 /// Time after which a client may retry when a limit is reached. Proposals in flight are answered sooner than
@@ -23,7 +24,9 @@ pub(crate) fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
             KvError::TooLarge { what: Limited::Request, size: size as u64, max: max as u64 }
         }
         NodeRefusal::Draining => KvError::Draining,
-        NodeRefusal::NotMember => KvError::NotMember { phase: node.status().phase.to_string() },
+        NodeRefusal::NotMember => {
+            KvError::NotMember { phase: readiness::phase_text(node, &node.status().phase) }
+        }
         NodeRefusal::Deadline => KvError::Deadline,
         NodeRefusal::DiskFull { free, reserve } => KvError::DiskFull { free, reserve },
     }

@@ -1,5 +1,6 @@
 //! `status --check`: one verdict about the cluster, for scripts and monitors.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -122,7 +123,10 @@ fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
     }
     match quorum::shortage(asked, roster) {
         Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
-        None if survey(asked).clusters().is_empty() => "the nodes have not formed a cluster yet".to_owned(),
+        None if survey(asked).clusters().is_empty() => {
+            let phases: BTreeSet<&str> = answered(asked).map(|status| status.phase.as_str()).collect();
+            format!("the nodes have not formed a cluster yet: {}", Vec::from_iter(phases).join("; "))
+        }
         None => "enough voters answer this command, but they have no leader".to_owned(),
     }
 }
