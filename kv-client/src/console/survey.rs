@@ -37,6 +37,30 @@ impl<'a> Survey<'a> {
         clusters
     }
 
+    /// Returns a sentence that names each side, if nodes of several clusters have answered.
+    pub fn histories(&self) -> Option<String> {
+        let sides: Vec<String> = self.clusters().into_iter().map(|cluster| self.side(cluster)).collect();
+        (sides.len() > 1).then(|| {
+            format!(
+                "{} different clusters answered, each with its own history: {}",
+                sides.len(),
+                sides.join(" and ")
+            )
+        })
+    }
+
+    fn side(&self, cluster: u128) -> String {
+        let nodes = || self.statuses().filter(|status| status.cluster == Some(cluster));
+        // Two clusters may use the same ids.
+        let address = |status: &Status| match status.members.iter().find(|member| member.id == status.id) {
+            Some(member) => terminal::field(member.address.as_bytes()).to_string(),
+            None => format!("node {}", status.id),
+        };
+        let addresses: Vec<String> = nodes().map(address).collect();
+        let state = if nodes().any(|status| status.ready) { "serves" } else { "does not serve" };
+        format!("{cluster:032x} ({state} at {})", addresses.join(", "))
+    }
+
     /// Returns the used share of the fullest index. Above 100, that node refuses new keys.
     pub fn index_percent(&self) -> u64 {
         self.statuses().filter_map(|status| counter(status, INDEX_PERCENT)).max().unwrap_or(0)
@@ -72,10 +96,12 @@ impl<'a> Survey<'a> {
         if self.index_percent() > 100 {
             problems.push("a full index refuses new keys: see `kv-client du`".to_owned());
         }
-        if self.clusters().len() > 1 {
-            problems.push("nodes of different clusters answered".to_owned());
-        }
         problems.extend(self.disagreement(names));
+
+        if let Some(histories) = self.histories() {
+            // It explains the other problems.
+            problems.insert(0, histories);
+        }
 
         if problems.is_empty() {
             let reason = format!("{0} leads, and {1} of {1} voters are up", names(leader.id), voters.len());

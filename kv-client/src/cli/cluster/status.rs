@@ -172,10 +172,10 @@ fn text(
     let clusters = survey(asked).clusters();
     notes.insert(
         0,
-        match clusters.as_slice() {
-            [] => format!("no cluster yet; UDP traffic is {traffic}"),
-            [cluster] => format!("cluster {}; UDP traffic is {traffic}", hex(*cluster)),
-            several => format!("WARNING: {} different clusters answered", several.len()),
+        match (survey(asked).histories(), clusters.first()) {
+            (Some(histories), _) => format!("WARNING: {histories}"),
+            (None, Some(cluster)) => format!("cluster {}; UDP traffic is {traffic}", hex(*cluster)),
+            (None, None) => format!("no cluster yet; UDP traffic is {traffic}"),
         },
     );
     if is_encrypted && answered(asked).any(|status| counter(status, HTTP_PLAIN).is_some()) {

@@ -84,19 +84,28 @@ async fn check(
         }
         return verdict;
     }
-    if is_led(context, &asked, timeout).await {
+
+    let mut verdict = check_without_leader(context, &asked, timeout).await;
+    if let Some(histories) = survey(&asked).histories() {
+        verdict.add(Err(histories));
+    }
+    verdict
+}
+
+async fn check_without_leader(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> Verdict {
+    if is_led(context, asked, timeout).await {
         let reason = "the cluster serves, but its leader does not answer this command".to_owned();
         return Verdict { health: Health::Degraded, reason };
     }
-    let roster = roster::ask(context, &asked, timeout).await;
-    let mut verdict = Verdict { health: Health::NoQuorum, reason: without_leader(&asked, &roster) };
-    for status in answered(&asked) {
+    let roster = roster::ask(context, asked, timeout).await;
+    let mut verdict = Verdict { health: Health::NoQuorum, reason: without_leader(asked, &roster) };
+    for status in answered(asked) {
         if let Some(problem) = disk_problem(status) {
             verdict.add(Err(format!("{} {problem}", names::node(&roster, status.id))));
         }
     }
-    let links = Description { not_ready: Vec::new(), ..survey(&asked).describe() };
-    if quorum::shortage(&asked, &roster).is_none() {
+    let links = Description { not_ready: Vec::new(), ..survey(asked).describe() };
+    if quorum::shortage(asked, &roster).is_none() {
         for problem in links.problems(&|id| names::node(&roster, id)) {
             verdict.add(Err(problem));
         }
@@ -170,6 +179,21 @@ mod tests {
             joining,
             (Health::Degraded, "node 3 (10.0.0.3:7301) was added, but has no vote yet".to_owned())
         );
+    }
+
+    #[test]
+    fn a_recovered_node_beside_the_old_majority_is_a_second_history() {
+        let mut recovered = asked(1, Role::Leader, 9, &[1]);
+        recovered.answer.as_mut().unwrap().cluster = Some(2);
+        let nodes =
+            [recovered, asked(2, Role::Leader, 2, &[1, 2, 3]), asked(3, Role::Follower, 2, &[1, 2, 3])];
+        let leader = leader(&nodes).unwrap();
+
+        let verdict = survey(&nodes).judge(leader, &leader.roster(), &[], &|id| format!("node {id}"));
+        assert_eq!(verdict.health, Health::Degraded);
+        for side in ["01 (serves at 10.0.0.2:7301, 10.0.0.3:7301)", "02 (serves at 10.0.0.1:7301)"] {
+            assert!(verdict.reason.contains(side), "{}", verdict.reason);
+        }
     }
 
     #[test]
