@@ -25,7 +25,7 @@
 //! | member | a copy of itself at its address, or a node that has replaced it | refuse |
 //! | | a committed change of the members that its own log contradicts | leave |
 //! | | a member with other committed entries, which has the quorum or shows that this folder is an older copy | leave |
-//! | | a takeover or a restore beside which it is an upstart | answer no client, and leave once that serves |
+//! | | a takeover or a restore beside which it is an upstart | answer no client, also after a restart, and leave once that serves |
 //! | | a successor that serves all its writes and more; or nothing of one that has superseded it before | refuse |
 //! | | a stronger rival with a quorum; as a lone founder without writes, any claim | leave |
 //! | | without a leader: another cluster at most members' addresses, or its restored successor at one | refuse |

@@ -31,6 +31,7 @@ impl Lifecycle {
             transit: state.identity.transit.as_ref(),
             rival: state.identity.rival.as_ref(),
             successor: state.identity.successor.as_ref(),
+            is_upstart: state.identity.is_upstart,
             members: &self.config.members,
             is_joining: self.config.joining,
             settings: &self.settings,
@@ -76,15 +77,19 @@ impl Lifecycle {
             state.decision = decision.clone();
         }
         self.runtime.trace(|| format!("decision: {decision:?}"));
-        let is_disputed = matches!(decision, Decision::Wait(Wait::Disputed { .. } | Wait::Upstart { .. }));
+        let is_upstart = matches!(decision, Decision::Wait(Wait::Upstart { .. }));
+        let is_disputed = is_upstart || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
         self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
         if let Some(home) =
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
         {
             // The advice is to set the folder aside. A node that lists only itself must not found a cluster then.
-            self.amend_identity(|identity| {
+            self.amend_identity(move |identity| {
                 identity.rival = Some(home);
-                identity.successor = successor.or_else(|| identity.successor.take());
+                if successor.is_some() {
+                    identity.successor = successor;
+                    identity.is_upstart = is_upstart;
+                }
             });
         }
 

@@ -47,6 +47,9 @@ pub(crate) struct Identity {
     /// Cluster that has taken the place of this one. The folder serves again only on an operator's order.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) successor: Option<Home>,
+    /// This cluster has begun without the data of `successor`, which may not have served yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_upstart: bool,
 }
 
 /// Unfinished step in the life of a folder, which a restart must not forget.
@@ -125,6 +128,7 @@ impl Identity {
             transit: None,
             rival: None,
             successor: None,
+            is_upstart: false,
         }
     }
 
@@ -257,6 +261,7 @@ mod tests {
             transit: Some(Transit::Restored(Restore::default())),
             rival: None,
             successor: None,
+            is_upstart: false,
         }
     }
 }

@@ -51,8 +51,12 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
     }
 }
 
-/// Returns the cluster that has replaced this node's, if `decision` is a refusal because of one.
+/// Returns the cluster that takes the place of this node's, if `decision` holds the node back because of one.
 pub(crate) fn successor(facts: &Facts<'_>, decision: &Decision) -> Option<Home> {
+    if let Decision::Wait(Wait::Upstart { cluster, .. }) = decision {
+        return facts.home_in(*cluster);
+    }
+
     let cluster = decision.rival().filter(|_| matches!(decision, Decision::Refuse(_)))?;
     // A folder that is only in the wrong place must serve again in the right one.
     let own = &facts.own;
@@ -70,6 +74,10 @@ fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
     let address = remaining.next().filter(|_| !facts.settings.is_forced)?.clone();
     if facts.waited < SUCCESSOR_PATIENCE {
         return Some(Decision::Wait(Wait::Listening));
+    }
+    if facts.is_upstart {
+        // A takeover needs this node's answer before it can serve.
+        return Some(Decision::Wait(Wait::Upstart { address, cluster: successor.cluster }));
     }
     Some(Decision::Refuse(Refusal::Superseded { cluster: successor.cluster, address }))
 }

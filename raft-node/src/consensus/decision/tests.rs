@@ -107,6 +107,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         transit: Some(&restored).filter(|_| own.info.is_restoring),
         rival: None,
         successor: None,
+        is_upstart: false,
         members: &members,
         is_joining: false,
         settings: &StartupSettings {

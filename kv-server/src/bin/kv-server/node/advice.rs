@@ -142,8 +142,10 @@ impl Console {
             ),
             Advice::MountData(address) => format!(
                 "Stop this node, check that the right volume is mounted at {}, and start it again. If the cluster here is \
-                 the one that you want, stop {address} and the other members that wait, and restart this node, which \
-                 gives up their data. If this member's volume is lost, give up the writes made here: stop this node, \
+                 the one that you want, stop {address} and the other members that wait, run `kv-server set-aside DIR` \
+                 there, and start them, which gives up their data. If they are gone for good, use `kv-server recover` \
+                 or --force-new-cluster here. \
+                 If this member's volume is lost, give up the writes made here: stop this node, \
                  run this, and start it again:\n  {set_aside}",
                 self.data.display()
             ),
