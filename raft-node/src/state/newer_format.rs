@@ -44,3 +44,11 @@ impl From<NewerFormat> for io::Error {
         Self::new(io::ErrorKind::Unsupported, newer)
     }
 }
+
+/// Returns the error for a record with a good checksum whose version or kind, `unknown`, this program does not have.
+pub(crate) fn newer_record(subject: &str, unknown: &str) -> io::Error {
+    let text = format!(
+        "{subject} has a newer format ({unknown}), and needs a newer version of this program: at least the one that wrote it"
+    );
+    io::Error::new(io::ErrorKind::Unsupported, text)
+}

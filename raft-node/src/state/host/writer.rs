@@ -11,7 +11,7 @@ use super::forget::{FORGOTTEN_PER_ENTRY, FORGOTTEN_PER_TICK};
 use super::marks::is_common_end;
 use super::replica::Replica;
 use super::view::View;
-use crate::command::{Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
+use crate::command::{CodecError, Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
 use crate::disk::damaged;
 use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
 use crate::plant;
@@ -20,7 +20,7 @@ use crate::state::damage::is_repairable;
 use crate::state::entry::{Action, EntryContent, Order};
 use crate::state::head::StateHead;
 use crate::state::levels::{DRAWN_IDS_LEVEL, LARGE_LEVEL};
-use crate::state::newer_format::NewerFormat;
+use crate::state::newer_format::{NewerFormat, newer_record};
 use crate::state::session::{Admission, Sessions};
 use crate::types::{Proposal, StoredMembership, TypeConfig};
 
@@ -76,8 +76,13 @@ impl<S: StateMachine> Writer<'_, S> {
             }
             EntryPayload::Normal(Proposal(bytes)) => {
                 // The node must stop: if it skipped the entry, its state would differ from the others.
-                let unreadable =
-                    |error| damaged(format!("log entry {} cannot be applied: {error}", log_id.index));
+                let unreadable = |error| match error {
+                    CodecError::Version { found: found @ 1.. } => newer_record(
+                        &format!("log entry {}", log_id.index),
+                        &format!("command format {found}"),
+                    ),
+                    error => damaged(format!("log entry {} cannot be applied: {error}", log_id.index)),
+                };
                 reply = self.apply_action(log_id.index, EntryContent::decode(bytes).map_err(unreadable)?)?;
                 self.replica.head.extend_lineage(log_id, bytes);
             }

@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 use crate::disk::{
     CutPoint, FlippedBit, LOG_PIECES_TREE, LOG_TREE, PIECE_SIZE_MAX, Store, StoreChange, log_piece_key,
 };
+use crate::state::newer_format::newer_record;
 use crate::types::{Proposal, TypeConfig};
 
 /// Tree of whole entries, and of the heads of entries in pieces.
@@ -192,7 +193,8 @@ pub(crate) fn decode_with(
             let membership = codec::decode(&payload).map_err(|error| damaged(index, &error.to_string()))?;
             EntryPayload::Membership(membership)
         }
-        other => return Err(damaged(index, &format!("its kind is {other}"))),
+        IN_PIECES => return Err(damaged(index, "its pieces are in pieces")),
+        other => return Err(newer_record(&format!("log entry {index}"), &format!("kind {other}"))),
     };
     let log_id = LogId::new(LeaderId { term: head.term, node_id: head.node }, index);
     Ok((EntryOf::<TypeConfig>::new(log_id, payload), size))
@@ -242,7 +244,8 @@ pub(crate) fn decode_meta<T: DeserializeOwned>(store: &dyn Store, name: &str) ->
     }
     match remaining.split_first() {
         Some((&VERSION, body)) => codec::decode(body).map(Some).map_err(|error| damaged(&error.to_string())),
-        Some((version, _)) => Err(damaged(&format!("its version is {version}"))),
+        Some((0, _)) => Err(damaged("its version is 0")),
+        Some((version, _)) => Err(newer_record(&format!("record `{name}`"), &format!("version {version}"))),
         None => Err(damaged("it is empty")),
     }
 }
@@ -256,17 +259,21 @@ struct Head {
 
 impl Head {
     fn open(index: u64, record: &Bytes) -> io::Result<Self> {
-        if record.len() < HEADER_SIZE {
+        let Some((crc, covered @ [version, ..])) = record.split_first_chunk::<4>() else {
             return Err(damaged(index, "its record is too short"));
-        }
-        let word = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| record[at + byte]));
-        let crc = u32::from_be_bytes(std::array::from_fn(|byte| record[byte]));
-        if crc != checksum(index, &record[4..]) {
+        };
+        if u32::from_be_bytes(*crc) != checksum(index, covered) {
             return Err(damaged(index, "its checksum is wrong"));
         }
-        if record[4] != VERSION {
-            return Err(damaged(index, &format!("its version is {}", record[4])));
+        // A later version may have a shorter header.
+        if *version > VERSION {
+            return Err(newer_record(&format!("log entry {index}"), &format!("version {version}")));
         }
+        if *version != VERSION || record.len() < HEADER_SIZE {
+            return Err(damaged(index, "its header is invalid"));
+        }
+
+        let word = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| record[at + byte]));
         Ok(Self { kind: record[5], term: word(6), node: word(14), payload: record.slice(HEADER_SIZE..) })
     }
 }

@@ -181,6 +181,29 @@ fn damage_is_refused_with_the_index_of_the_entry() {
 }
 
 #[test]
+fn an_unknown_record_is_a_newer_format_only_with_a_good_checksum() {
+    let world = World::new(4);
+    let runtime = world.observer();
+    let index = 0u64.to_be_bytes();
+    let unknown_kind = [&[1, 9][..], &[0; 16]].concat();
+    for (tree, key, body) in
+        [("log", &index[..], &[2][..]), ("log", &index, &unknown_kind), ("meta", b"vote", &[2])]
+    {
+        let refusal = |crc: u32| {
+            let opened = disk(4).open(&runtime);
+            opened.store.insert(tree, key, &[&crc.to_be_bytes()[..], body].concat()).unwrap();
+            crate::StartError::from_io(LogStore::open(opened, &runtime).map(drop).unwrap_err()).to_string()
+        };
+        let covered = if tree == "log" { [key, body].concat() } else { body.to_vec() };
+        let crc = crc32c::crc32c(&covered);
+
+        let intact = refusal(crc);
+        assert!(intact.contains("newer format") && !intact.contains("damaged"), "{intact}");
+        assert!(refusal(crc ^ 1).contains("damaged"));
+    }
+}
+
+#[test]
 fn pieces_without_their_entry_are_removed_at_the_next_start() {
     let world = World::new(5);
     let disk = disk(5);
