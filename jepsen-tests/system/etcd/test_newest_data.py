@@ -79,6 +79,34 @@ def test_an_empty_store_that_has_taken_writes_stops_when_it_sees_the_data(member
     mount_first(members)
 
 
+@pytest.mark.parametrize("order", ["mount", "set-aside", "force"])
+def test_an_empty_store_that_has_seen_the_data_needs_an_order_to_serve(members: Installation, order: str) -> None:
+    unmount_first(members, lists_all=False)
+    members.start(1)
+    members.wait_until_ready()
+    members.ctl("put", "key", "on the wrong disk")
+    members.start(2)
+    members.processes[1].wait_for_output("check that the right volume is mounted")
+
+    members.stop(2)
+    members.stop(1)
+    members.start(1)
+    members.processes[1].wait_for_output("check that the right volume is mounted", 20)
+    assert members.attempt("get", "key", "--consistency=s").code != 0
+
+    if order == "mount":
+        mount_first(members)
+        return
+    if order == "set-aside":
+        members.rig.run(members.rig.kv_server, "set-aside", members.data(2))
+        members.start(2)
+    else:
+        members.stop(1)
+        members.own[1]["force-new-cluster"] = "true"
+        members.start(1)
+    assert eventually("the chosen store serves", lambda: members.value("key", 1), 30) == "on the wrong disk"
+
+
 def test_the_advice_to_images_from_before_the_swap_keeps_the_later_writes(rig: Rig, members: Installation) -> None:
     for node in (1, 2):
         shutil.copytree(members.data(node), rig.folder / f"image{node}")

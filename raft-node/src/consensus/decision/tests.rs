@@ -446,6 +446,26 @@ fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
 }
 
 #[test]
+fn a_restarted_upstart_waits_until_the_data_is_given_up() {
+    let own = founded_alone(5);
+    let mut learned = None;
+    decision_with(&own, &[importer(2, 3, 80, ALL)], |facts| learned = successor(facts, &decide(facts)));
+
+    for (reports, resumes) in [(vec![], false), (vec![empty(2, ALL)], true)] {
+        decision_with(&own, &reports, |facts| {
+            let restarted = Facts {
+                own: own.clone(),
+                successor: learned.as_ref(),
+                is_upstart: true,
+                raft: None,
+                ..*facts
+            };
+            assert_eq!(decide(&restarted) == Decision::Resume, resumes);
+        });
+    }
+}
+
+#[test]
 fn forgotten_folders_of_etcd_replace_no_larger_store() {
     let nodes = [founded_alone(500), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
     assert_eq!(obstacles_of_importer(decision(&nodes[1], &nodes)), [Obstacle::Data(NEW)]);
