@@ -24,6 +24,7 @@ pub struct Archive {
     uploaded_size: Arc<AtomicU64>,
     charge: Arc<dyn Fn(u64) -> MemoryCharge + Send + Sync>,
     pub(crate) downloads_max: usize,
+    pub(crate) segments_max: usize,
 }
 
 /// Memory of a listing or a buffer, which is given back when this is dropped.
@@ -51,6 +52,7 @@ impl Archive {
             uploaded_size: Arc::default(),
             charge: Arc::new(|_| Arc::new(())),
             downloads_max: DOWNLOADS_MAX,
+            segments_max: usize::MAX,
         }
     }
 
@@ -62,6 +64,11 @@ impl Archive {
     /// Limits the parts that a reader downloads at once to about `size` bytes.
     pub fn reading_ahead(self, size: usize) -> Self {
         Self { downloads_max: (size / PART_SIZE_FULL).clamp(1, DOWNLOADS_MAX), ..self }
+    }
+
+    /// Lets catalogues list about `count` of the newest segments one by one, and the others as runs. Longer chains cannot be read.
+    pub fn listing_at_most(self, count: usize) -> Self {
+        Self { segments_max: count, ..self }
     }
 
     /// Charges `size` bytes of memory.

@@ -6,3 +6,4 @@ pub(crate) mod choice;
 pub(crate) mod clock;
 pub(crate) mod descent;
 pub(crate) mod fork;
+mod runs;

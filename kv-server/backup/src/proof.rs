@@ -61,6 +61,7 @@ pub async fn prove_and_report(
 
 async fn find(archive: &Archive, catalogue: &mut Catalogue, until: Until) -> Result<Proof, Error> {
     if let Until::TimeMs(time_ms) = until {
+        catalogue.expand(archive, |run| (run.first_time_ms()..=run.time_ms).contains(&time_ms)).await?;
         clock::require_order(catalogue, time_ms)?;
     }
     let mut shortfall = match search(archive, catalogue, until).await? {
@@ -129,6 +130,18 @@ async fn search(
             Ok(chain) => chain,
             Err(shortfall) => return Ok(Err(shortfall)),
         };
+        if chain.segment_count() > archive.segments_max {
+            return Err(Error::Unreachable(format!(
+                "that state takes {} segments of the backups, which is too many for this node's memory: use \
+                 `kv-server restore`",
+                chain.segment_count()
+            )));
+        }
+        // Runs beside the chain are needed too, because they may show a fork.
+        if catalogue.expand(archive, |run| chain.full.end < run.end && run.begin() < chain.last().end).await?
+        {
+            continue;
+        }
         match read(archive, &chain, until).await {
             Ok((reached, key_count)) => {
                 if let Some(fork) =

@@ -70,6 +70,10 @@ impl Reader {
     /// Fails if a part is not listed.
     pub fn new(archive: &Archive, chain: &Chain, until: Until) -> Result<Self, Error> {
         assert_eq!(chain.full.kind, Kind::Full, "a chain begins with a full snapshot");
+        assert!(
+            chain.segments.iter().all(|segment| segment.run.is_none()),
+            "a proof has listed all segments"
+        );
         let mut wanted = Vec::new();
         for artifact in [&chain.full].into_iter().chain(&chain.segments) {
             wanted.extend(parts_of(artifact)?);

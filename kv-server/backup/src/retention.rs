@@ -90,14 +90,16 @@ impl Pruner {
                 "{} is in the newest chain",
                 artifact.path
             );
-            // Each reader begins with a snapshot, and those go first.
-            if artifact.kind == Kind::Full || archive.runtime.now() >= next_look {
-                if self.holds.is_held(archive).await? {
-                    return Ok(Pruned::Held);
+            for piece in catalogue.pieces_of(archive, artifact).await? {
+                // Each reader begins with a snapshot, and those go first.
+                if piece.kind == Kind::Full || archive.runtime.now() >= next_look {
+                    if self.holds.is_held(archive).await? {
+                        return Ok(Pruned::Held);
+                    }
+                    next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
                 }
-                next_look = archive.runtime.now() + HOLD_CHECK_INTERVAL;
+                piece.remove(archive).await?;
             }
-            artifact.remove(archive).await?;
         }
         Ok(Pruned::Done)
     }
@@ -118,11 +120,14 @@ impl Pruner {
             let Some(after) = kept.map(|kept| self.checked_until.max(kept)) else { continue };
             let is_bridge =
                 |segment: &&Artifact| after < segment.end && segment.begin() < full.end && stays(segment);
-            for segment in catalogue.segments.iter().filter(is_bridge) {
-                if archive.keys().has(&segment.key_id) && !catalogue.is_doubted(segment) {
+            for bridge in catalogue.segments.iter().filter(is_bridge) {
+                if !archive.keys().has(&bridge.key_id) || catalogue.is_doubted(bridge) {
+                    continue;
+                }
+                for segment in catalogue.pieces_of(archive, bridge).await? {
                     match segment.is_sound(archive).await {
                         Ok(true) => {}
-                        Ok(false) | Err(Error::Unreadable { .. }) => damaged.push(segment.name().to_owned()),
+                        Ok(false) | Err(Error::Unreadable { .. }) => damaged.push(segment),
                         Err(error) => return Err(error),
                     }
                 }
@@ -133,10 +138,13 @@ impl Pruner {
             }
         }
 
-        for notice in damaged.into_iter().map(Notice::Damaged) {
+        for segment in damaged {
+            let notice = Notice::Damaged(segment.name().to_owned());
             // A full target takes none, and must be pruned all the same.
             let _ = notice.post(archive, catalogue.series).await;
             catalogue.notices.push(notice);
+            // Within a run, the segment would not end its chain.
+            catalogue.expand(archive, |run| (run.begin()..=run.end).contains(&segment.end)).await?;
         }
         Ok(())
     }

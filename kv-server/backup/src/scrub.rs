@@ -72,6 +72,13 @@ impl Scrubber {
                     });
                 }
             };
+            if chain.segments.iter().any(|segment| segment.run.is_some()) {
+                let reason = format!(
+                    "{} segments follow the last full snapshot, which is too many to verify in this node's memory",
+                    chain.segment_count()
+                );
+                return Ok(Scrubbed { revision: Err(reason), damaged });
+            }
             let artifacts = || [&chain.full].into_iter().chain(&chain.segments);
             for artifact in artifacts() {
                 match self.check(archive, artifact).await {

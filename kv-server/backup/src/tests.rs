@@ -8,6 +8,7 @@ use rpc_core::sim::World;
 
 mod accidents;
 mod charges;
+mod runs;
 
 use super::*;
 use crate::archive::PART_SIZE_FULL;

@@ -88,13 +88,16 @@ pub(crate) struct BackupLimits {
     pub(crate) window: usize,
     /// Parts that are downloaded for it at once.
     pub(crate) read_ahead: usize,
+    /// Number of segments that a listing has one by one.
+    pub(crate) segment_count: usize,
 }
 
 impl BackupLimits {
     pub(crate) fn of(memory: u64) -> Self {
         let window = to_usize(memory.min(2 * MEMORY_FULL) / 64);
+        let segment_count = to_usize(memory / MIB * 24);
         // The queue of the notes doubles, so only a power of two bounds its slots.
-        Self { notes: 1 << (window / 2).ilog2(), window, read_ahead: window }
+        Self { notes: 1 << (window / 2).ilog2(), window, read_ahead: window, segment_count }
     }
 }
 

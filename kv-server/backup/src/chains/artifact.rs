@@ -28,9 +28,28 @@ pub struct Artifact {
     pub tip: Option<Tip>,
     /// Suffixes of its objects, with their sizes.
     pub(crate) objects: Vec<(String, u64)>,
+    /// Set if it stands for a run of segments. It has the beginning of the first one, and all else of the last one.
+    pub(crate) run: Option<Run>,
+}
+
+/// Segments of which each continues the one before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub(crate) count: usize,
+    pub(crate) first_time_ms: u64,
 }
 
 impl Artifact {
+    /// Returns the number of pieces that it stands for.
+    pub(crate) fn count(&self) -> usize {
+        self.run.map_or(1, |run| run.count)
+    }
+
+    /// Returns the time of the first of them.
+    pub(crate) fn first_time_ms(&self) -> u64 {
+        self.run.map_or(self.time_ms, |run| run.first_time_ms)
+    }
+
     /// Returns its name without the folders.
     pub fn name(&self) -> &str {
         self.path.rsplit('/').next().unwrap_or(&self.path)
@@ -128,6 +147,7 @@ impl Artifact {
     /// # Errors
     /// Fails if the target does.
     pub async fn remove(&self, archive: &Archive) -> io::Result<()> {
+        assert!(self.run.is_none(), "the segments of a run are removed one by one");
         // Without its last part, the rest counts as unfinished and not as broken.
         let (last, others): (Vec<_>, Vec<_>) =
             self.objects.iter().partition(|(suffix, _)| suffix.ends_with(".end"));

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::mem;
 
 use super::artifact::Artifact;
+use super::runs;
 use crate::archive::{Archive, MemoryCharge};
 use crate::error::Error;
 use crate::format::name::{Kind, Label, Position, Series};
@@ -38,6 +40,16 @@ impl Chain {
     /// Returns the last piece.
     pub fn last(&self) -> &Artifact {
         self.segments.last().unwrap_or(&self.full)
+    }
+
+    /// Returns the number of its segments, with those in runs.
+    pub(crate) fn segment_count(&self) -> usize {
+        self.segments.iter().map(Artifact::count).sum()
+    }
+
+    /// Returns whether a full snapshot must end it, before it is too long for `archive` to list.
+    pub fn is_long(&self, archive: &Archive) -> bool {
+        self.segment_count() >= archive.segments_max / 3 * 2
     }
 }
 
@@ -119,7 +131,7 @@ impl Catalogue {
         let mut catalogue = Self::empty(series);
         // The notices come first, so that the pieces are not older than what is said about them.
         catalogue.notices = Notice::list(archive, series).await?;
-        catalogue.add_folder(archive, &series.fulls_folder()).await?;
+        catalogue.add(archive, Self::list(archive, series, &series.fulls_folder()).await?);
         let mut hours = archive.list(&series.changes_folder()).await?.folders;
         hours.sort_unstable();
 
@@ -128,12 +140,17 @@ impl Catalogue {
         while !is_enough(&catalogue)
             && let Some(hour) = hours.pop()
         {
-            let before = catalogue.segments.len();
-            catalogue.add_folder(archive, &format!("{}/{hour}", series.changes_folder())).await?;
+            let mut listed =
+                Self::list(archive, series, &format!("{}/{hour}", series.changes_folder())).await?;
             // After a clock was far ahead, only this begins another folder.
-            let is_full = catalogue.segments.len() - before >= HOUR_SEGMENTS_FULL;
+            let is_full = listed.segments.len() >= HOUR_SEGMENTS_FULL;
             let next_hour = hour.parse().map_or(0, |hour: u64| hour.saturating_add(u64::from(is_full)));
             catalogue.hour_min = catalogue.hour_min.max(next_hour);
+
+            if catalogue.segments.len() >= archive.segments_max {
+                listed.segments = runs::join(listed.segments, |segment| catalogue.needs_alone(segment));
+            }
+            catalogue.add(archive, listed);
         }
         catalogue.sort();
         Ok(catalogue)
@@ -144,11 +161,59 @@ impl Catalogue {
         self.segments.sort_by_key(|artifact| (artifact.begin(), artifact.end));
     }
 
-    async fn add_folder(&mut self, archive: &Archive, folder: &str) -> io::Result<()> {
-        let listing = archive.list(folder).await?;
-        let names_size: usize = listing.objects.iter().map(|object| folder.len() + object.name.len()).sum();
-        self.memory.push(archive.charge(names_size + listing.objects.len() * OBJECT_MEMORY));
+    /// Returns whether a chain may begin or end at a segment, so that it cannot be in a run.
+    fn needs_alone(&self, segment: &Artifact) -> bool {
+        let covered = segment.begin()..=segment.end;
+        self.is_doubted(segment) || self.fulls.iter().any(|full| covered.contains(&full.end))
+    }
 
+    /// Returns the segments of a run as the target has them now. Any other piece is returned as it is.
+    pub(crate) async fn pieces_of(
+        &self,
+        archive: &Archive,
+        artifact: &Artifact,
+    ) -> io::Result<Vec<Artifact>> {
+        if artifact.run.is_none() {
+            return Ok(vec![artifact.clone()]);
+        }
+        let (folder, _) = artifact.path.rsplit_once('/').expect("each piece is in a folder");
+        let mut listed = Self::list(archive, self.series, folder).await?;
+        listed.retain(|segment| runs::is_part(artifact, segment));
+        listed.sort();
+        Ok(listed.segments)
+    }
+
+    /// Replaces the runs that are `is_wanted` by their segments. Returns whether there were any.
+    pub(crate) async fn expand(
+        &mut self,
+        archive: &Archive,
+        is_wanted: impl Fn(&Artifact) -> bool,
+    ) -> io::Result<bool> {
+        let runs: Vec<Artifact> =
+            self.segments.extract_if(.., |it| it.run.is_some() && is_wanted(it)).collect();
+        for run in &runs {
+            let segments = self.pieces_of(archive, run).await?;
+            self.add(archive, Self { segments, ..Self::empty(self.series) });
+        }
+        self.sort();
+        Ok(!runs.is_empty())
+    }
+
+    /// Adds the pieces of a folder, and charges their memory.
+    fn add(&mut self, archive: &Archive, listed: Self) {
+        let pieces = listed.artifacts().chain(&listed.unfinished);
+        let size = pieces.map(|piece| piece.path.len() + piece.objects.len() * OBJECT_MEMORY).sum();
+        self.memory.push(archive.charge(size));
+        self.fulls.extend(listed.fulls);
+        self.segments.extend(listed.segments);
+        self.broken.extend(listed.broken);
+        self.unfinished.extend(listed.unfinished);
+    }
+
+    /// Returns the pieces in one folder, in no order.
+    async fn list(archive: &Archive, series: Series, folder: &str) -> io::Result<Self> {
+        let listing = archive.list(folder).await?;
+        let mut listed = Self::empty(series);
         let mut artifacts: BTreeMap<&str, Vec<(String, u64)>> = BTreeMap::new();
         for object in &listing.objects {
             if let Some((name, suffix)) = object.name.split_once('.') {
@@ -162,19 +227,27 @@ impl Catalogue {
         for (name, objects) in artifacts {
             // Other files are not ours, and are left alone.
             let Some(Label { kind, end, time_ms, key_id, tip }) = Label::parse(name) else { continue };
-            let artifact =
-                Artifact { path: [folder, name].join("/"), kind, end, time_ms, key_id, tip, objects };
+            let artifact = Artifact {
+                path: [folder, name].join("/"),
+                kind,
+                end,
+                time_ms,
+                key_id,
+                tip,
+                objects,
+                run: None,
+            };
             if artifact.last_part().is_none() {
-                self.unfinished.push(artifact);
+                listed.unfinished.push(artifact);
             } else if let Err(missing) = artifact.parts() {
-                self.broken.push((artifact, format!("{missing} is missing")));
+                listed.broken.push((artifact, format!("{missing} is missing")));
             } else if kind == Kind::Full {
-                self.fulls.push(artifact);
+                listed.fulls.push(artifact);
             } else {
-                self.segments.push(artifact);
+                listed.segments.push(artifact);
             }
         }
-        Ok(())
+        Ok(listed)
     }
 
     /// Returns the finished pieces, usable or not.
@@ -227,7 +300,7 @@ impl Catalogue {
     /// Counts the pieces as broken for which `problem` returns a sentence.
     pub fn exclude(&mut self, problem: impl Fn(&Artifact) -> Option<String>) {
         for artifacts in [&mut self.fulls, &mut self.segments] {
-            for artifact in std::mem::take(artifacts) {
+            for artifact in mem::take(artifacts) {
                 match problem(&artifact) {
                     Some(problem) => self.broken.push((artifact, problem)),
                     None => artifacts.push(artifact),

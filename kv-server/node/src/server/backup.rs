@@ -22,6 +22,7 @@ impl Server {
         let limits = budget.backup_limits();
         let archive = Archive::new(self.runtime.clone(), target, keys)
             .reading_ahead(limits.read_ahead)
+            .listing_at_most(limits.segment_count)
             .charging(move |size| Arc::new(budget.charge_backups(size)));
         let new = || {
             Arc::new(Backups::new(

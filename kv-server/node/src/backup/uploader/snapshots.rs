@@ -72,7 +72,7 @@ impl Snapshots<'_> {
         }
     }
 
-    /// Uploads a full snapshot if no chain leads to the last segment, or if the newest one is too old.
+    /// Uploads a full snapshot if no chain leads to the last segment, or if the newest chain is too old or too long.
     async fn upload_if_due(&self) -> Result<Checked, Error> {
         let Inspector { runtime, archive, .. } = self.shared.inspector;
         let before = self.shared.stream();
@@ -85,7 +85,9 @@ impl Snapshots<'_> {
         let is_whole = last.is_some_and(|last| last.end >= before.end);
         let covered = last.map(|last| Covered { revision: last.end.revision, time_ms: last.time_ms });
         self.shared.set_restorable(before, is_whole, covered);
-        if let Some(chain) = chain.filter(|_| is_whole && damaged.is_empty()) {
+        if let Some(chain) = chain.filter(|_| is_whole && damaged.is_empty())
+            && !chain.is_long(archive)
+        {
             // A snapshot from the future is due as well, because a clock was wrong.
             let age = Duration::from_millis(runtime.wall_ms().abs_diff(chain.full.time_ms));
             if age < self.interval {
