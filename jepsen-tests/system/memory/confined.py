@@ -54,6 +54,11 @@ class Confined(Cluster):
     def data(self, node: int) -> Path:
         return self._disk / str(node)
 
+    def with_backups(self) -> Confined:
+        self.rig.keygen("backup.key")
+        self.options |= {"backup-to": self._disk / "backups", "backup-key-file": "backup.key"}
+        return self
+
     def command(self, node: int) -> Sequence[object]:
         enter = 'echo $$ >"$0/cgroup.procs" && exec "$@"'
         return ["sh", "-c", enter, self.groups[node].path, *super().command(node)]

@@ -82,7 +82,7 @@ def test_keys(rig: Rig, mebibytes: int, kind: str) -> None:
 
 
 def test_everything_at_once(rig: Rig, mebibytes: int) -> None:
-    cluster = Confined(rig, mebibytes).up()
+    cluster = Confined(rig, mebibytes).with_backups().up()
     loads = loads_at(cluster, cluster.leader())
     other = follower(cluster)
     with ExitStack() as held:
@@ -105,4 +105,6 @@ def test_everything_at_once(rig: Rig, mebibytes: int) -> None:
         loads.unread_lists(held)
         cluster.start(other)
         wait_for_keys(cluster, loads.key_count, "unread lists, and a member that has caught up")
+    eventually("verified backups", lambda: cluster.status().get("backup", {}).get("problems") == [], 300, pause_max=2)
+    cluster.report("verified backups")
     live_through_everything(cluster, loads.key_count)

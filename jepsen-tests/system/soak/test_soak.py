@@ -42,6 +42,8 @@ def test_resources_level_off(rig: Rig, pace: Pace) -> None:
                 cluster.up()
             eventually("the next second", lambda: time.monotonic() >= begun + load.turn)
         load.check_all()
+    if not is_fast:
+        eventually("verified backups", lambda: cluster.kv("status", "--check", "--include=backups"))
 
     rate = load.written / usage.MIB / SECONDS
     print(f"\n{rate:.2f} MiB/s; node {restarted} restarts; peaks of each {SECONDS // 6} s:")
