@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::mem;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
@@ -27,7 +27,8 @@ use crate::{Space, damaged, locked, seal, unseal};
 
 const HEAD_SIZE: usize = 8 + 8 + 4;
 /// Number of bytes that are read at once if values follow each other.
-const WINDOW_SIZE: u64 = 256 * 1024;
+const WINDOW_SIZE_MIN: u64 = 16 * 1024;
+const WINDOW_SIZE_MAX: u64 = 256 * 1024;
 /// Number of bytes between two values up to which they count as following each other.
 const GAP_SIZE_MAX: u64 = 32 * 1024;
 /// Maximum size in bytes at which a file is full. Positions have 32 bits.
@@ -252,74 +253,91 @@ fn read_head(file: &dyn File, number: u32) -> io::Result<(Kind, u64)> {
     found.ok_or_else(|| damaged(format!("the head of {} cannot be read", name(number))))
 }
 
-/// Reads parts of journal files. Those that follow each other are read together.
+/// Reads parts of journal files. Those that lie close together are read at once.
 pub(crate) struct Reader<'a> {
     files: &'a JournalFiles,
-    /// File of the last extent.
-    current: Option<ReadFile>,
+    /// Most values begin with a head that a save has written, and continue in their log entry. A scan thus reads at two places in
+    /// turn, and needs a window for each.
+    heads: Option<Window>,
+    tails: Option<Window>,
 }
 
-/// File that is being read.
-struct ReadFile {
+/// Part of a file in memory.
+struct Window {
     number: u32,
     file: Arc<dyn File>,
-    /// Part of the file in memory, and its offset.
-    window: Vec<u8>,
-    window_offset: u64,
-    /// End of the last extent that was read, if there was one.
-    last_end: Option<u64>,
+    offset: u64,
+    bytes: Vec<u8>,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(files: &'a JournalFiles) -> Self {
-        Self { files, current: None }
+        Self { files, heads: None, tails: None }
     }
 
     /// Returns the value at `extents`. It does not share memory with others.
     /// The error is `InvalidData` if a file is missing or too short.
     pub(crate) fn read(&mut self, extents: &[Extent]) -> io::Result<Bytes> {
         let mut value = Vec::with_capacity(extents.iter().map(|extent| extent.length as usize).sum());
-        for extent in extents {
-            value.extend_from_slice(self.part(*extent).map_err(|error| match error.kind() {
+        for (index, extent) in extents.iter().enumerate() {
+            let window = if index == 0 { &mut self.heads } else { &mut self.tails };
+            let part = read_through(window, self.files, *extent).map_err(|error| match error.kind() {
                 io::ErrorKind::NotFound => missing(extent.file),
                 io::ErrorKind::UnexpectedEof => too_short(extent.file),
                 _ => error,
-            })?);
+            })?;
+            value.extend_from_slice(part);
         }
         Ok(value.into())
     }
 
     /// Returns the bytes at one extent.
     pub(crate) fn part(&mut self, extent: Extent) -> io::Result<&[u8]> {
-        let current = match self.current.take().filter(|current| current.number == extent.file) {
-            Some(current) => current,
-            None => ReadFile {
-                number: extent.file,
-                file: self.files.readable(extent.file)?,
-                window: Vec::new(),
-                window_offset: 0,
-                last_end: None,
-            },
-        };
-        self.current.insert(current).part(extent.offset.into(), extent.length.into())
+        read_through(&mut self.heads, self.files, extent)
     }
 }
 
-impl ReadFile {
-    fn part(&mut self, offset: u64, length: u64) -> io::Result<&[u8]> {
-        let window_end = self.window_offset + self.window.len() as u64;
-        if offset < self.window_offset || window_end < offset + length {
-            let follows = self.last_end.is_some_and(|end| (end..=end + GAP_SIZE_MAX).contains(&offset));
-            let ahead = if follows { WINDOW_SIZE.min(self.file.size()?.saturating_sub(offset)) } else { 0 };
-            // After an error, the window is empty.
-            let mut window = mem::take(&mut self.window);
-            window.resize(length.max(ahead) as usize, 0);
-            self.file.read_exact_at(&mut window, offset)?;
-            self.window = window;
-            self.window_offset = offset;
+/// Returns the bytes at an extent, and moves the window there if it lacks them.
+fn read_through<'w>(
+    window: &'w mut Option<Window>,
+    files: &JournalFiles,
+    extent: Extent,
+) -> io::Result<&'w [u8]> {
+    let mut current = match window.take().filter(|window| window.number == extent.file) {
+        Some(current) => current,
+        None => {
+            Window { number: extent.file, file: files.readable(extent.file)?, offset: 0, bytes: Vec::new() }
         }
-        self.last_end = Some(offset + length);
-        Ok(&self.window[(offset - self.window_offset) as usize..][..length as usize])
+    };
+    let offset = u64::from(extent.offset);
+    current.cover(offset..offset + u64::from(extent.length))?;
+
+    let current = window.insert(current);
+    Ok(&current.bytes[(offset - current.offset) as usize..][..extent.length as usize])
+}
+
+impl Window {
+    /// Reads `wanted` unless the window has it. The window doubles with each read near the last one.
+    fn cover(&mut self, mut wanted: Range<u64>) -> io::Result<()> {
+        let size = self.bytes.len() as u64;
+        let end = self.offset + size;
+        if self.offset <= wanted.start && wanted.end <= end {
+            return Ok(());
+        }
+
+        let is_near =
+            size > 0 && self.offset <= wanted.end + GAP_SIZE_MAX && wanted.start <= end + GAP_SIZE_MAX;
+        if is_near {
+            let size = (2 * size).clamp(WINDOW_SIZE_MIN, WINDOW_SIZE_MAX);
+            // The values of a transaction are read in the order of their keys, which may go back and forth.
+            if wanted.start < self.offset {
+                wanted.start = wanted.start.saturating_sub(size / 2);
+            }
+            wanted.end = wanted.end.max(self.file.size()?.min(wanted.start + size));
+        }
+        self.offset = wanted.start;
+        self.bytes.resize((wanted.end - wanted.start) as usize, 0);
+        self.file.read_exact_at(&mut self.bytes, self.offset)
     }
 }
 

@@ -85,30 +85,63 @@ pub(crate) fn encode(items: &[Item]) -> Vec<u8> {
 
 /// Decodes the items of a pack. They share the memory of one copy.
 pub(crate) fn decode(bytes: &[u8]) -> sled::Result<Vec<Item>> {
-    let mut remaining = Bytes::copy_from_slice(bytes);
+    let copy = Bytes::copy_from_slice(bytes);
+    let mut remaining = &copy[..];
     let mut items = Vec::new();
     while !remaining.is_empty() {
-        let item = take_item(&mut remaining);
-        items.push(item.ok_or_else(|| damaged("a row with several items cannot be read"))?);
+        let item = Encoded::take(&mut remaining).ok_or_else(unreadable)?;
+        items.push(Item { key: copy.slice_ref(item.key), value: item.stored(|value| copy.slice_ref(value)) });
     }
     Ok(items)
 }
 
-fn take_item(remaining: &mut Bytes) -> Option<Item> {
-    let key_size = usize::from(remaining.try_get_u16().ok()?);
-    let size = remaining.try_get_u16().ok()?;
-    let key = take(remaining, key_size)?;
-    if size & IN_JOURNAL == 0 {
-        return Some(Item { key, value: Stored::Here(take(remaining, size.into())?) });
+/// Returns the value of one item, without decoding the others.
+pub(crate) fn find(mut bytes: &[u8], key: &[u8]) -> sled::Result<Option<Stored>> {
+    let mut found = None;
+    // Only a pack that can be read to its end is trusted.
+    while !bytes.is_empty() {
+        let item = Encoded::take(&mut bytes).ok_or_else(unreadable)?;
+        if item.key == key {
+            found = Some(item.stored(Bytes::copy_from_slice));
+        }
     }
-    let mut extents = Extents::new();
-    for _ in 0..size & !IN_JOURNAL {
-        let mut number = || remaining.try_get_u32().ok();
-        extents.push(Extent { file: number()?, offset: number()?, length: number()? });
-    }
-    Some(Item { key, value: Stored::InJournal(extents) })
+    Ok(found)
 }
 
-fn take(remaining: &mut Bytes, size: usize) -> Option<Bytes> {
-    (size <= remaining.len()).then(|| remaining.split_to(size))
+/// Item within the bytes of its pack.
+struct Encoded<'a> {
+    key: &'a [u8],
+    /// The value, or its places in the journal.
+    value: &'a [u8],
+    is_in_journal: bool,
+}
+
+impl<'a> Encoded<'a> {
+    fn take(remaining: &mut &'a [u8]) -> Option<Self> {
+        let key_size = usize::from(remaining.try_get_u16().ok()?);
+        let size = remaining.try_get_u16().ok()?;
+        let is_in_journal = size & IN_JOURNAL != 0;
+        let value_size = usize::from(size & !IN_JOURNAL) * if is_in_journal { EXTENT_SIZE } else { 1 };
+
+        let key = remaining.split_off(..key_size)?;
+        let value = remaining.split_off(..value_size)?;
+        Some(Self { key, value, is_in_journal })
+    }
+
+    /// Decodes the value. `own` makes one that is in the pack outlive the pack's bytes.
+    fn stored(&self, own: impl FnOnce(&[u8]) -> Bytes) -> Stored {
+        if !self.is_in_journal {
+            return Stored::Here(own(self.value));
+        }
+        let extent = |mut place: &[u8]| Extent {
+            file: place.get_u32(),
+            offset: place.get_u32(),
+            length: place.get_u32(),
+        };
+        Stored::InJournal(self.value.chunks_exact(EXTENT_SIZE).map(extent).collect())
+    }
+}
+
+fn unreadable() -> sled::Error {
+    damaged("a row with several items cannot be read").into()
 }

@@ -110,12 +110,12 @@ impl Table {
             return Ok(Some(Stored::Here(Bytes::copy_from_slice(&value))));
         }
         let Some(pack) = self.key_before(key)? else { return Ok(None) };
-        let item = self.pack(pack)?.into_items().find(|item| item.key == key);
-        Ok(item.map(|item| match item.value {
-            // The value would keep the memory of the whole pack.
-            Stored::Here(value) => Stored::Here(Bytes::copy_from_slice(&value)),
-            kept => kept,
-        }))
+        let find_in = |tree: &dyn Rows| pack::find(&tree.get(&pack)?.unwrap_or_default(), key);
+        // The holes come first, as in `pack`.
+        if find_in(&*self.holes)?.is_some() {
+            return Ok(None);
+        }
+        find_in(&*self.packs)
     }
 
     /// Returns the keys and values with `from <= key` and, if given, `key < to`, in ascending order. They are
