@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 
 use prost::Message;
 use ring::digest::{Context, SHA256};
@@ -34,7 +34,7 @@ impl Writer {
     /// Creates a writer that keeps the keys in the empty file `spool` for now.
     pub fn new(spool: File) -> Self {
         Self {
-            spool: BufWriter::new(spool),
+            spool: BufWriter::with_capacity(BUFFER_SIZE, spool),
             size: 0,
             keys: Vec::new(),
             leases: Vec::new(),
@@ -93,6 +93,10 @@ impl Writer {
         }
         let Self { spool, mut keys, mut leases, items, .. } = self;
         let mut spool = spool.into_inner().map_err(io::IntoInnerError::into_error)?;
+        spool.rewind()?;
+        // Most keys have come in the order of their revisions, so most seeks stay within the buffer.
+        let mut spool = BufReader::with_capacity(BUFFER_SIZE, spool);
+        let mut position = 0;
         keys.sort_unstable();
         leases.sort_unstable_by_key(|lease| lease.id.to_be_bytes());
         let items_of = |name: &'static [u8]| items.get(name).into_iter().flatten();
@@ -109,8 +113,9 @@ impl Writer {
             number = if *revision == last { number + 1 } else { 0 };
             last = *revision;
             let mut message = vec![0; *size as usize];
-            spool.seek(SeekFrom::Start(*place))?;
+            spool.seek_relative(place.cast_signed() - position)?;
             spool.read_exact(&mut message)?;
+            position = place.cast_signed() + i64::from(*size);
             Ok((revision_key(*revision, number), message))
         });
         let leases = leases.iter().map(|lease| Ok((lease.id.to_be_bytes().to_vec(), lease.encode_to_vec())));
@@ -144,6 +149,8 @@ impl Write for Hashed<'_> {
     }
 }
 
+/// Number of bytes that are written to the spool, or read from it, at once.
+const BUFFER_SIZE: usize = 32 * 1024;
 /// Buckets that etcd expects, in the order of their names.
 const BUCKETS: [&[u8]; 10] =
     [b"alarm", AUTH, ROLES, USERS, b"cluster", KEY, LEASE, b"members", b"members_removed", META];
@@ -185,7 +192,7 @@ mod tests {
         );
         assert!(!reader.has_auth().unwrap());
 
-        file.seek(SeekFrom::Start(5_000)).unwrap();
+        file.seek(io::SeekFrom::Start(5_000)).unwrap();
         file.write_all(b"damaged").unwrap();
         assert!(Reader::open(file).unwrap_err().to_string().contains("checksum is wrong"));
     }
