@@ -237,6 +237,7 @@ fn a_database_that_sled_cannot_read_is_reported_as_damaged() {
     disk.store.insert("rows", b"key", b"value").unwrap();
     drop(disk);
     fs::write(folder.path().join("sled/conf"), [0xa5; 100]).unwrap();
+    fs::remove_file(folder.path().join("sled/db")).unwrap();
     assert!(matches!(real::open(folder.path()), Err(OpenError::Damaged { .. })));
 }
 
@@ -271,6 +272,23 @@ fn a_damaged_group_of_the_journal_is_reported_whether_another_one_follows_or_not
         let folder = fifty_syncs(1 << 24);
         damage(&folder.path().join("JOURNAL.0"), number);
         assert_damaged(folder.path());
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_the_head_of_a_journal_file_is_corrected() {
+    // In the magic, the salt and the checksum.
+    for offset in [3, 10, 18] {
+        let folder = fifty_syncs(1 << 20);
+        let path = folder.path().join("JOURNAL.0");
+        let mut bytes = fs::read(&path).unwrap();
+        bytes[offset] ^= 4;
+        fs::write(&path, &bytes).unwrap();
+
+        let store = real::open_with(folder.path(), 1 << 20).unwrap().store;
+        assert_eq!(store.range("rows", &[], None, 100).unwrap().len(), 50);
+        let scrubbed = (0..).map_while(|position| store.scrub_file(position).unwrap());
+        assert_eq!(scrubbed.flat_map(|file| file.rewritten).collect::<Vec<_>>(), ["the head of JOURNAL.0"]);
     }
 }
 

@@ -65,11 +65,13 @@ fn segments_that_are_filled_freed_and_reused_are_no_damage() {
 }
 
 #[test]
-fn a_start_derives_a_damaged_page_table() {
-    let folder = fifty_syncs(4_096);
-    drop(open(folder.path()));
-    overwrite(&file_of_sled(folder.path(), "snap"), 5);
-    let store = open(folder.path());
-    assert_rows(&store, 50);
-    assert!(finds_damage(&store), "the repair is not counted");
+fn a_start_derives_a_damaged_page_table_and_damaged_settings() {
+    for stem in ["snap", "conf"] {
+        let folder = fifty_syncs(4_096);
+        drop(open(folder.path()));
+        overwrite(&file_of_sled(folder.path(), stem), 5);
+        let store = open(folder.path());
+        assert_rows(&store, 50);
+        assert!(finds_damage(&store), "the repair is not counted");
+    }
 }

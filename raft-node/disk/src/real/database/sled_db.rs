@@ -39,7 +39,7 @@ pub(crate) struct SledDb {
     pub(crate) file: File,
     /// sled's own folder.
     path: PathBuf,
-    /// Opening found the page table damaged. The scrubber reports that.
+    /// Opening found the settings or the page table damaged. The scrubber reports that.
     was_damaged: bool,
     blobs_report: Once,
     /// Lock of the folder. It also records a failed sync.
@@ -59,7 +59,8 @@ impl SledDb {
             File::open(&path).and_then(|file| sync_at_start(&file, &lock)).map_err(failed)?;
         }
         let opened = open_sled(sled);
-        let was_damaged = opened.is_err() && remove_damaged_page_tables(sled).map_err(failed)?;
+        let was_damaged =
+            opened.is_err() && path.exists() && remove_damaged_small_files(sled).map_err(failed)?;
         let db = if was_damaged { open_sled(sled) } else { opened }.map_err(failed)?;
         let file = File::open(&path).map_err(failed)?;
         // Covers what sled wrote before its descriptor was synchronous.
@@ -242,8 +243,8 @@ fn clean(sled: &Path) -> io::Result<u64> {
 }
 
 /// Returns whether there were any.
-fn remove_damaged_page_tables(sled: &Path) -> io::Result<bool> {
-    let damaged = sled_files::damaged_page_tables(sled)?;
+fn remove_damaged_small_files(sled: &Path) -> io::Result<bool> {
+    let damaged = sled_files::damaged_small_files(sled)?;
     for path in &damaged {
         tracing::warn!(file = %path.display(), "a damaged file is made again: check this node's disk");
         fs::remove_file(path)?;

@@ -18,15 +18,21 @@ const PAGE_TABLE_TRAILER_SIZE: usize = 8 + CHECKSUM_SIZE;
 
 /// Returns whether the settings and the page table in the folder `sled` are intact. sled writes them only when it opens.
 pub(super) fn are_small_files_intact(sled: &Path) -> io::Result<bool> {
-    Ok(has_checksum(&sled.join("conf"), CHECKSUM_SIZE)? && damaged_page_tables(sled)?.is_empty())
+    Ok(sled.join("conf").try_exists()? && damaged_small_files(sled)?.is_empty())
 }
 
-/// Returns the damaged ones among the files that sled calls snapshots. Without one, it derives the page table from its log.
-pub(super) fn damaged_page_tables(sled: &Path) -> io::Result<Vec<PathBuf>> {
+/// Returns the damaged ones among them. If they are missing, sled writes the settings again, which are the same in all releases, and
+/// derives the page table from its log.
+pub(super) fn damaged_small_files(sled: &Path) -> io::Result<Vec<PathBuf>> {
     let mut damaged = Vec::new();
     for entry in fs::read_dir(sled)? {
         let path = entry?.path();
-        if path.file_stem().is_some_and(|it| it == "snap") && !has_checksum(&path, PAGE_TABLE_TRAILER_SIZE)? {
+        let trailer_size = match path.file_stem().and_then(|stem| stem.to_str()) {
+            Some("conf") => CHECKSUM_SIZE,
+            Some("snap") => PAGE_TABLE_TRAILER_SIZE,
+            _ => continue,
+        };
+        if !has_checksum(&path, trailer_size)? {
             damaged.push(path);
         }
     }

@@ -218,7 +218,7 @@ impl JournalFiles {
         let Some((kind, salt)) = heads.get(&number) else { return Ok(false) };
         let file = self.folder.open(&name(number), Access::Write)?;
         file.drop_cache(0);
-        if read_head(&*file, number).is_ok() {
+        if head_of(&*file).is_ok_and(|head| decode_head(&head).is_some()) {
             return Ok(false);
         }
         file.write_all_at(&seal(&kind.magic(), *salt), 0)?;
@@ -244,13 +244,27 @@ pub(crate) fn paths(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Returns the kind and the salt of a file.
+/// Returns the kind and the salt of a file, also if one bit of its head has flipped. The scrubber writes such a head again.
 fn read_head(file: &dyn File, number: u32) -> io::Result<(Kind, u64)> {
+    let head = head_of(file)?;
+    // Two valid heads differ in at least six bits, so at most one of these is valid.
+    let corrected = |bit: usize| {
+        let mut guess = head.clone();
+        guess[bit / 8] ^= 1 << (bit % 8);
+        decode_head(&guess)
+    };
+    let found = decode_head(&head).or_else(|| (0..8 * head.len()).find_map(corrected));
+    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", name(number))))
+}
+
+fn head_of(file: &dyn File) -> io::Result<Vec<u8>> {
     let mut head = vec![0; file.size()?.min(HEAD_SIZE as u64) as usize];
     file.read_exact_at(&mut head, 0)?;
-    let read = |kind: Kind| Some((kind, unseal(&kind.magic(), &head)?));
-    let found = read(Kind::Groups).or_else(|| read(Kind::Values));
-    found.ok_or_else(|| damaged(format!("the head of {} cannot be read", name(number))))
+    Ok(head)
+}
+
+fn decode_head(head: &[u8]) -> Option<(Kind, u64)> {
+    [Kind::Groups, Kind::Values].into_iter().find_map(|kind| Some((kind, unseal(&kind.magic(), head)?)))
 }
 
 /// Reads parts of journal files. Those that lie close together are read at once.
