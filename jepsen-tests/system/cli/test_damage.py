@@ -91,6 +91,22 @@ def test_the_scrubber_repairs_what_no_client_reads(rig: Rig, is_saved: bool) -> 
     rig.run(rig.kv_server, "inspect", cluster.data(2), says="verified")
 
 
+def test_a_majority_commits_until_the_only_good_copy_is_back(rig: Rig) -> None:
+    cluster = fill(Cluster(rig, options={"scrub-interval": "1s"}).up(), 300)
+    checkpoint(cluster)
+    cluster.stop(2)
+    for node in (1, 3):
+        damage(cluster.data(node), 1, MANY_BITS)
+    for node in (1, 3):
+        cluster.processes[node].wait_for_output("asking the other members again")
+    eventually("the verdict", lambda: cluster.kv("status", "--check", code=4, says="damaged data"))
+
+    # A node that the others can do without stops after 30 s.
+    cluster.kv("bench", "--puts", "--keys=1", "--clients=1", "--rate=2", "--seconds=36")
+    cluster.kv("put", "other", "value")
+    cluster.up().kv("get", "key1", says=value(1, 300))
+
+
 def test_the_scrubber_renews_a_damaged_database(rig: Rig) -> None:
     cluster = fill(Cluster(rig, 1, options={"scrub-interval": "1s"}).up(), 300)
     checkpoint(cluster)

@@ -254,6 +254,11 @@ pub fn counter(status: &Status, name: &str) -> Option<u64> {
     status.counters.iter().find(|(found, _)| found == name).map(|(_, value)| *value)
 }
 
+/// Returns whether a node is a part of a working quorum. A leader that waits for a repair is not ready, but still commits.
+pub fn has_quorum(status: &Status) -> bool {
+    status.ready || status.role == Role::Leader && counter(status, DAMAGED).is_some()
+}
+
 /// Returns what a node reports against its own disk or audit file, as the predicate of a sentence.
 pub fn disk_problem(status: &Status) -> Option<String> {
     if let Some(ms) = counter(status, DISK_STALLED_MS) {

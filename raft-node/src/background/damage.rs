@@ -73,8 +73,9 @@ async fn repair_reported(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Result<(
         }
 
         let now = lifecycle.runtime.now();
-        if !donors.silent.is_empty() && donors.addresses().is_empty() {
-            // A node that is cut off holds up no other, and can wait.
+        // A node stops so that it holds up no other. That is of no use if those that answer are no majority without it.
+        let is_dispensable = donors.addresses().len() > donors.silent.len() + 1;
+        if !donors.silent.is_empty() && !is_dispensable {
             asking_since = now;
         }
         if now - asking_since >= if donors.silent.is_empty() { LAG_TIME_MAX } else { PATIENCE } {

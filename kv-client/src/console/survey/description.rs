@@ -67,7 +67,7 @@ impl Election {
 impl Survey<'_> {
     /// Describes the cluster.
     pub fn describe(&self) -> Description {
-        let ready = self.statuses().filter(|status| status.ready);
+        let ready = self.statuses().filter(|status| super::has_quorum(status));
         let led = ready.filter_map(|status| Some((status.term, status.leader.as_ref()?.id))).max();
         let term = led.map(|(term, _)| term).or_else(|| self.statuses().map(|status| status.term).max());
         let mut description =

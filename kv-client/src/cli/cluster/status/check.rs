@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use kv_client::api::{KvQuorumClient, Role, Roster, Status};
-use kv_client::survey::{Description, Health, Verdict, disk_problem};
+use kv_client::survey::{Description, Health, Verdict, disk_problem, has_quorum};
 
 use super::backup::Backups;
 use super::{answered, leader, quorum, roster, standby, survey};
@@ -66,7 +66,7 @@ async fn check(
     if answered(&asked).next().is_none() {
         return Verdict { health: Health::NoQuorum, reason: context.silence() };
     }
-    if let Some(leader) = leader(&asked).filter(|leader| leader.ready) {
+    if let Some(leader) = leader(&asked).filter(|leader| has_quorum(leader)) {
         let address = super::address_of(&asked, leader.id);
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
         let listed = roster::ask_complete(context, &asked, timeout).await;
