@@ -23,7 +23,7 @@ use openraft::storage::{RaftLogReader, RaftStateMachine};
 use rpc_core::runtime::Runtime;
 
 #[doc(hidden)]
-pub use self::salvage::{Losses, salvage};
+pub use self::salvage::{Losses, salvage, salvageable_end};
 use crate::disk::{Disk, Files};
 use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;

@@ -122,6 +122,7 @@ def test_a_single_node_corrects_one_bit(rig: Rig) -> None:
     checkpoint(cluster)
     cluster.kill()
     damage(cluster.data(1), 2, ONE_BIT)
+    rig.run(rig.kv_server, "inspect", cluster.data(1), code=1, says="repairs what it can")
     cluster.up().kv("get", "key2", says=value(2, 300))
 
 
@@ -137,7 +138,18 @@ def test_a_salvage_lists_the_lost_key_and_keeps_the_others(rig: Rig, size: int, 
     cluster.data(1).rename(rig.folder / "old")
     recover = [rig.kv_server, "recover", "old", "--id=1", f"--members=1={cluster.endpoints}", "--data", cluster.data(1)]
     rig.run(*recover, code=1, says="--salvage")
+    assert rig.run(*recover, "--salvage", "--dry-run", "--output=json").json()["last_log"]["index"] > 6
     assert re.findall("lost key: (.*)", rig.run(*recover, "--salvage").stdout) == ["key2"]
     cluster.up().kv("get", "key2", code=3)
     for number in (1, 3):
         cluster.kv("get", f"key{number}", says=value(number, size))
+
+
+def test_only_a_salvage_does_without_the_sync_mark(rig: Rig) -> None:
+    cluster = fill(Cluster(rig, 1).up(), 300)
+    cluster.kill()
+    (cluster.data(1).rename(rig.folder / "old") / "SYNCED").unlink()
+    recover = [rig.kv_server, "recover", "old", "--id=1", f"--members=1={cluster.endpoints}", "--data", cluster.data(1)]
+    rig.run(*recover, code=1, says="SYNCED is missing")
+    rig.run(*recover, "--salvage", says="WARNING: the file SYNCED is lost")
+    cluster.up().kv("get", "key3", says=value(3, 300))

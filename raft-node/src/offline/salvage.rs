@@ -10,6 +10,7 @@ use super::{Founded, Founder, apply, copy_state, empty, establish};
 use crate::disk::{self, Disk};
 use crate::host::{DamagedRow, Host, HostConfig, Items, LostVersion, StoredRows};
 use crate::machine::StateMachine;
+use crate::observe::status::LogPosition;
 use crate::state::any_machine::AnyMachine;
 use crate::state::damage::Suspect;
 use crate::storage::log::stored::StoredLog;
@@ -68,6 +69,16 @@ pub async fn salvage(
         Ok((founded, Losses { rows, versions }))
     };
     salvaged.await.map_err(StartError::from_io)
+}
+
+/// Returns the last log entry that [`salvage`] would apply. It changes `old`, which must be a copy.
+///
+/// # Errors
+/// As [`salvage`].
+pub fn salvageable_end(runtime: &Runtime, old: &Disk) -> Result<Option<LogPosition>, StartError> {
+    patch(old).map_err(StartError::from_io)?;
+    let log = LogStore::open(old.clone(), runtime).map_err(StartError::from_io)?;
+    Ok(log.bounds().last.map(LogPosition::of))
 }
 
 fn explain(error: io::Error) -> io::Error {

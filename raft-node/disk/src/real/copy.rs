@@ -17,7 +17,8 @@ use rpc_core::runtime::BoxFuture;
 use super::super::{Disk, Files, Space};
 use super::database::engine::Engine;
 use super::database::sled_files;
-use super::journal::{journal_files, mark};
+use super::journal::journal_files;
+use super::journal::mark::{self, Mark};
 use super::new_folder;
 use super::opening::new_size;
 use super::store::JournaledStore;
@@ -36,6 +37,7 @@ pub struct Original {
     lock: Option<Lock>,
     /// Size in bytes of sled's files.
     database_size: u64,
+    is_mark_given_up: bool,
 }
 
 impl Original {
@@ -56,7 +58,14 @@ impl Original {
         for file in files_in(&sled).map_err(unusable)? {
             database_size += file.metadata().map_err(unusable)?.len();
         }
-        Ok(Self { folder: folder.to_owned(), lock, database_size })
+        Ok(Self { folder: folder.to_owned(), lock, database_size, is_mark_given_up: false })
+    }
+
+    /// Lets copies open although the file `SYNCED` is lost, and returns whether it is. Nothing then shows whether the journal has
+    /// lost its end too.
+    pub fn give_up_lost_mark(&mut self) -> bool {
+        self.is_mark_given_up = Mark::peek(&OsFolder(self.folder.clone())).is_none();
+        self.is_mark_given_up
     }
 
     /// Checks that the disk of `scratch` has room for a copy, and for the writes that open it.
@@ -116,7 +125,9 @@ impl Original {
         create_private_folder(&scratch.join("files"))?;
         let mut linked = journal_files::paths(&folder)?;
         linked.extend(files_in(&folder.join("files"))?);
-        if folder.join(mark::FILE).exists() {
+        if self.is_mark_given_up {
+            fs::write(scratch.join(mark::FILE), Mark::blank())?;
+        } else if folder.join(mark::FILE).exists() {
             linked.push(folder.join(mark::FILE));
         }
         for file in linked {

@@ -71,8 +71,12 @@ impl JournaledStore {
         let database = Database::new(engine, JournalFiles::find(Arc::clone(&folder), file_size)?)?;
         let (saved, format) = database.saved()?;
         let can_refer = format == Format::Values;
-        let (journal, groups) =
-            Journal::open(Arc::clone(&database.journal), saved, Mark::peek(&*folder), can_refer)?;
+        let (journal, groups) = Journal::open(
+            Arc::clone(&database.journal),
+            saved,
+            Mark::peek(&*folder).unwrap_or(0),
+            can_refer,
+        )?;
         let mark = Mark::open(&*folder, Arc::clone(&scheduler), journal.number)?;
 
         // Writing continues in the file of the newest group. The groups of earlier files are frozen again.

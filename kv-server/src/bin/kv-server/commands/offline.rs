@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use kv_server::offline;
 use kv_server::server::StartError;
+use raft_node::disk::real::Original;
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
 
 use self::from_backups::ChainArgs;
@@ -87,7 +88,7 @@ pub(crate) struct RecoverArgs {
     #[arg(long)]
     dry_run: bool,
     /// Recover a damaged folder: leave out the keys whose values cannot be read, and list them. Drops the history
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     salvage: bool,
     #[command(flatten)]
     new: FounderArgs,
@@ -208,6 +209,9 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
 /// Creates the data folder of the first member of a new cluster from that of a member of a lost cluster.
 pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     let RecoverArgs { from, dry_run, salvage, new, output } = args;
+    if dry_run && salvage {
+        return preview_salvage(&from, output);
+    }
     if dry_run {
         let inspection = look(&from)?;
         set_aside::check_source(&from, None)?;
@@ -218,21 +222,23 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     data_folder::refuse_etcd(&from)?;
     set_aside::check_source(&from, Some(&data))?;
     let mut notes = Vec::new();
-    let founded = read_only::with_copy(&from, async |runtime, old| {
+    let mut original = Original::lock(&from)?;
+    if salvage && original.give_up_lost_mark() {
+        notes.push("WARNING: the file SYNCED is lost. If the end of the journal is damaged too, the last writes are missing.".to_owned());
+    }
+    let founded = read_only::with_copy_of(original, &from, async |runtime, old| {
         let folder = data_folder::at(&data);
         let disk = folder.begin_restore().map_err(|error| data_folder::failed(&data, error))?;
         let recovered = if salvage {
             offline::salvage(runtime, old, &disk, &founder).await.map(|(founded, losses)| {
-                notes = report::loss_notes(&losses);
+                notes.extend(report::loss_notes(&losses));
                 founded
             })
         } else {
             offline::recover(runtime, old, &disk, &founder).await
         };
         let founded = recovered.map_err(|error| match error {
-            StartError::Damaged(what) if salvage => {
-                Exit::Fatal(format!("{} cannot be salvaged: {what}. Restore a backup", from.display()))
-            }
+            StartError::Damaged(what) if salvage => beyond_salvage(&from, &what),
             error => Exit::Start { folder: from.clone(), error },
         })?;
         folder.finish_restore().map_err(|error| data_folder::failed(&data, error))?;
@@ -243,6 +249,24 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     let old = look(&from).ok();
     notes.extend(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
     report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
+}
+
+/// Prints where the log of a damaged folder ends, so that an operator can choose among several.
+fn preview_salvage(from: &Path, output: Format) -> Result<(), Exit> {
+    data_folder::refuse_etcd(from)?;
+    let mut original = Original::lock(from)?;
+    original.give_up_lost_mark();
+    let last_log = read_only::with_copy_of(original, from, async |runtime, copy| {
+        raft_node::offline::salvageable_end(runtime, copy).map_err(|error| match error {
+            StartError::Damaged(what) => beyond_salvage(from, &what),
+            error => Exit::Start { folder: from.to_owned(), error },
+        })
+    })?;
+    report::salvage(from, last_log, output)
+}
+
+fn beyond_salvage(folder: &Path, what: &str) -> Exit {
+    Exit::Fatal(format!("{} cannot be salvaged: {what}. Restore a backup", folder.display()))
 }
 
 async fn verified(name: &Path, snapshot: impl Read + Send + 'static) -> Result<SnapshotSummary, Exit> {
@@ -257,6 +281,9 @@ fn look(folder: &Path) -> Result<Inspection, Exit> {
     data_folder::refuse_etcd(folder)?;
     read_only::with_copy(folder, async |runtime, disk| {
         let inspected = offline::inspect(runtime, disk).await;
-        inspected.map_err(|error| Exit::Start { folder: folder.to_owned(), error })
+        inspected.map_err(|error| match error {
+            StartError::Damaged(_) => Exit::Unrepaired { folder: folder.to_owned(), error },
+            error => Exit::Start { folder: folder.to_owned(), error },
+        })
     })
 }

@@ -49,6 +49,8 @@ pub(crate) enum Exit {
     Fatal(String),
     /// The node stopped because its data is damaged.
     Damaged(String),
+    /// A command that repairs nothing has found damage.
+    Unrepaired { folder: PathBuf, error: StartError },
     /// A second signal arrived before the graceful stop was complete.
     Interrupted(Signal),
 }
@@ -83,6 +85,7 @@ impl Exit {
             | Self::KeyFile(_)
             | Self::Disk(_)
             | Self::Fatal(_)
+            | Self::Unrepaired { .. }
             | Self::Damaged(_) => 1,
             Self::Interrupted(signal) => signal.exit_code(),
         }
@@ -142,6 +145,9 @@ impl fmt::Display for Exit {
             Self::Foreign(reason) => write!(f, "refused: {reason}"),
             Self::Fatal(reason) => write!(f, "stopped: {reason}"),
             Self::Damaged(reason) => write!(f, "stopped: {reason}\n{RESTART}\n{REBUILD}"),
+            Self::Unrepaired { folder, error } => {
+                write!(f, "{error} ({})\n{RESTART}\n{SALVAGE}\n{REBUILD}", folder.display())
+            }
             Self::Interrupted(signal) => write!(f, "second {signal}: ended before the stop was complete"),
         }
     }
@@ -185,7 +191,7 @@ pub(crate) fn hide_panics_of_sled() {
     }));
 }
 
-/// Advice for a node that has found damage while it ran.
+/// Advice for damage that no start has met yet.
 const RESTART: &str = "  The next start checks all data, and repairs what it can. If it fails too:";
 /// Advice for damaged values.
 const SALVAGE: &str = "  If this is the last copy, `kv-server recover --salvage` saves the intact keys.";

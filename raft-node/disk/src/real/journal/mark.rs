@@ -58,10 +58,15 @@ impl Mark {
         }
     }
 
-    /// Returns the number in the file in `folder`, or 0 if there is none.
-    pub(crate) fn peek(folder: &dyn Folder) -> u64 {
-        let file = folder.open(FILE, Access::Read).ok();
-        file.and_then(|file| read(&*file, 0).max(read(&*file, 1))).unwrap_or(0)
+    /// Returns the number in the file in `folder`, if it can be read.
+    pub(crate) fn peek(folder: &dyn Folder) -> Option<u64> {
+        let file = folder.open(FILE, Access::Read).ok()?;
+        read(&*file, 0).max(read(&*file, 1))
+    }
+
+    /// Returns the contents of a file with which any end of the journal is accepted.
+    pub(crate) fn blank() -> Vec<u8> {
+        seal(MAGIC, 0)
     }
 
     /// Returns whether the disk has both records.

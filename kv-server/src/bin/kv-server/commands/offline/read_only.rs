@@ -23,8 +23,16 @@ pub(crate) fn with_copy<T>(
     folder: &Path,
     work: impl AsyncFnOnce(&Runtime, &Disk) -> Result<T, Exit>,
 ) -> Result<T, Exit> {
+    with_copy_of(Original::lock(folder)?, folder, work)
+}
+
+/// As [`with_copy`], for a folder that the caller has locked.
+pub(super) fn with_copy_of<T>(
+    original: Original,
+    folder: &Path,
+    work: impl AsyncFnOnce(&Runtime, &Disk) -> Result<T, Exit>,
+) -> Result<T, Exit> {
     let unusable = |error| Exit::Folder { folder: folder.to_owned(), error };
-    let original = Original::lock(folder).map_err(Exit::Disk)?;
     let scratch = make_scratch(&original, folder).map_err(unusable)?;
     let opened = File::open(scratch.path()).map_err(unusable)?;
     let path = path_until_removed(&opened).unwrap_or_else(|| scratch.path().to_owned());

@@ -164,13 +164,23 @@ pub(super) fn recovery(data: &Path, inspection: &Inspection, format: Format) -> 
     if end > known {
         text.push_str("  the history, if an entry that may not have been committed changes a key\n");
     }
-    text.push_str(
-        "  all sessions: the outcomes of their tokens could not be resolved\n\
-         Choose the folder whose log ends last: the highest term, then the highest index.\n\
-         Nothing was changed.\n",
-    );
+    text.push_str("  all sessions: the outcomes of their tokens could not be resolved\n");
+    text.push_str(CHOICE);
     print(&text)
 }
+
+/// Prints the last log entry that a salvage would apply.
+pub(super) fn salvage(data: &Path, last_log: Option<LogPosition>, format: Format) -> Result<(), Exit> {
+    let data = data.display().to_string();
+    if format == Format::Json {
+        return print_json(&serde_json::json!({ "data": data, "last_log": last_log.map(position) }));
+    }
+    let (index, term) = last_log.map_or((0, 0), |last| (last.index, last.term));
+    print(&format!("{data}: the log ends at index {index} (term {term})\n{CHOICE}"))
+}
+
+/// End of the report of a dry run.
+const CHOICE: &str = "Choose the folder whose log ends last: the highest term, then the highest index.\nNothing was changed.\n";
 
 pub(super) fn snapshot(file: &Path, summary: &SnapshotSummary, format: Format) -> Result<(), Exit> {
     let SnapshotSummary { size, cluster, applied, revision, time_ms, rows } = summary;
