@@ -248,6 +248,11 @@ fn short_history(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     let seconds = number("history_cut_to_ms")? / 1_000;
     let (size, size_max) = (number("history_bytes")?, number("history_budget_bytes")?);
     let (memory, memory_max) = (number("history_memory_bytes")?, number("history_memory_budget_bytes")?);
+    if size < size_max / 2 && memory < memory_max / 2 {
+        return Some(format!(
+            "WARNING: the history reaches back only {seconds} s. It was cut short, and has room to grow again"
+        ));
+    }
     let is_memory = u128::from(memory) * u128::from(size_max) > u128::from(size) * u128::from(memory_max);
     let budget = if is_memory {
         format!("{} MiB of memory, which follows --memory", memory_max >> 20)
