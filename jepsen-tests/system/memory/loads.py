@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing
 from typing import Any
 
 from kv_client import AsyncClient, NotCommitted, Unavailable
-from rig import PATIENCE, Failure
+from rig import PATIENCE, Failure, eventually
 
 PREFIX = "fill/"
 FULL = "of memory that this node has for them"
@@ -51,11 +51,14 @@ class Loads:
         value = encoded(os.urandom(value_size))
         keys = (encoded(f"{PREFIX}{number:09}".ljust(key_size, "k").encode()) for number in numbers)
         body = {"success": [{"request_put": {"key": key, "value": value, "lease": lease}} for key in keys]}
-        for _ in range(10):
+
+        def attempt() -> Any:
             answer = self.post("kv/txn", body)
-            if "header" in answer or FULL in answer["message"]:
-                return "header" in answer
-        raise Failure(f"neither committed nor full: {answer}")
+            if "header" not in answer and FULL not in answer["message"]:
+                raise Failure(answer["message"])
+            return answer
+
+        return "header" in eventually("a commit, or a full store", attempt, ignore=(Failure,))
 
     def keys(self, key_size: int, value_size: int, lease: int = 0) -> None:
         count = min(1000, 500_000 // (key_size + value_size))
