@@ -71,6 +71,9 @@ pub(crate) struct NodeInfo {
     /// Another member remembers entries that the node has acknowledged, and lacks.
     #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_old_copy: bool,
+    /// The node decides between rival clusters by their histories. Version 0.1.3 and earlier ones do not.
+    #[serde(rename = "h", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) compares_histories: bool,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

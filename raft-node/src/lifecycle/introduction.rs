@@ -74,6 +74,7 @@ impl Lifecycle {
             is_restoring,
             is_growing: identity.transit == Some(Transit::Growing),
             is_old_copy: !self.contacts.is_whole(),
+            compares_histories: true,
             ancestry: identity.ancestry.clone(),
             membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
             membership_since: LogPosition::from(*head.membership.log_id()),

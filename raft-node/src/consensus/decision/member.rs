@@ -85,11 +85,14 @@ fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
 /// Returns whether `new` continues the cluster of `old` at the address of one of its members, with all its writes and more.
 fn has_overtaken(new: &Report, old: &Report) -> bool {
     let is_descendant = new.source().is_some_and(|source| source.cluster == old.cluster);
-    is_descendant
-        // A member that does not serve may only lag behind its cluster.
-&& (new.info.has_writes || old.info.serves)
-        && old.member_at(new.place()).is_some()
-        && new.compare(old) == Relation::Newer
+    // A member that does not serve may only lag behind its cluster.
+    let is_certain = new.info.has_writes || old.info.serves;
+    is_descendant && is_certain && old.member_at(new.place()).is_some() && is_agreed_newer(new, old)
+}
+
+/// Returns whether both nodes take the state of `node` for the newer one. If only one of them decided by that, both might serve on.
+fn is_agreed_newer(node: &Report, rival: &Report) -> bool {
+    node.info.compares_histories && rival.info.compares_histories && node.compare(rival) == Relation::Newer
 }
 
 /// Returns whether the node may start Raft. While no other member answers, there is no quorum to keep waiting.
@@ -290,6 +293,8 @@ struct Strength {
     is_grown_successor: bool,
     /// The rival's node has the address of one of its members, so that node came later.
     has_claim: bool,
+    is_newer: bool,
+    // The rest breaks the tie between states that are the same or have diverged, and decides beside an earlier release.
     has_writes: bool,
     is_restored: bool,
     voter_count: usize,
@@ -301,6 +306,7 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
     Strength {
         is_grown_successor: succeeds(node, rival) && voter_count > 1,
         has_claim,
+        is_newer: is_agreed_newer(node, rival),
         has_writes: node.info.has_writes,
         is_restored: node.source().is_some(),
         voter_count,

@@ -31,7 +31,7 @@ fn empty(number: u64, list: &[u64]) -> Report {
         cluster: None,
         address: Some(address(number)),
         numbers: list.to_vec(),
-        info: NodeInfo { process: number, listed, ..NodeInfo::default() },
+        info: NodeInfo { process: number, listed, compares_histories: true, ..NodeInfo::default() },
         is_terse: false,
         knows_you: None,
         calls_you: None,
@@ -246,6 +246,18 @@ fn of_two_serving_clusters_that_list_each_other_exactly_one_ends() {
             assert_ne!(ends(&one, &two), ends(&two, &one), "{one:?} {two:?}");
         }
     }
+}
+
+#[test]
+fn the_newer_restore_outlasts_a_larger_one_unless_that_decides_as_an_earlier_release() {
+    let unwritten = |node: Report, revision| node.restored_at(revision).with(|info| info.has_writes = false);
+    let newer = unwritten(empty(1, ALL).of(NEW, &[1]), 20);
+    let larger = unwritten(empty(2, ALL).of(NEW + 1, &[2, 3]), 10);
+    assert_eq!(decision(&newer, std::slice::from_ref(&larger)), Decision::Resume);
+    assert!(leaves_with_writes(decision(&larger, std::slice::from_ref(&newer))));
+
+    let released = larger.with(|info| info.compares_histories = false);
+    assert!(leaves_with_writes(decision(&newer, &[released])), "its data is kept");
 }
 
 #[test]
