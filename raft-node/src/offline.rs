@@ -228,7 +228,8 @@ pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
         _ => None,
     };
     let is_unserved = matches!(transit, Some(Transit::Restored(_)));
-    let has_writes = departure.as_ref().map_or(cluster.is_some() && !is_unserved, |it| it.has_writes);
+    let has_served = cluster.is_some() && !is_unserved;
+    let has_writes = departure.as_ref().map_or(has_served, |it| it.has_writes);
     Ok(Some(Glance {
         configured,
         cluster,
