@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import time
 from dataclasses import dataclass
 
 from kv_client import Client
@@ -32,9 +33,12 @@ class Load:
         self.expected: dict[str, bytes] = {}
         self.written = 0
         self.turn = 0
+        self.next_turn_at = 0.0
 
     def run_one_second(self) -> None:
         self.turn += 1
+        # At most one late turn is made up for. A burst would enlarge the history, and the disk with it.
+        self.next_turn_at = max(self.next_turn_at + 1, time.monotonic())
         for _ in range(self.pace.count):
             self._put("data/status", self.pace.size)
         self._put(f"data/settings/{self.random.randrange(SETTINGS)}", self.random.randrange(100, 2_000))

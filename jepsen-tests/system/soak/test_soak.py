@@ -40,7 +40,7 @@ def test_resources_level_off(rig: Rig, pace: Pace) -> None:
             if load.turn % 300 == 0:
                 (cluster.kill if load.turn % 600 else cluster.stop)(restarted)
                 cluster.up()
-            eventually("the next second", lambda: time.monotonic() >= begun + load.turn)
+            eventually("the next second", lambda: time.monotonic() >= load.next_turn_at)
         load.check_all()
     if not is_fast:
         eventually("verified backups", lambda: cluster.kv("status", "--check", "--include=backups"))
