@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_node::command::Command;
-use raft_node::disk::real;
+use raft_node::disk::{Disk, real};
 use raft_node::machine::{ApplyContext, Rows, StateMachine};
 use raft_node::probe::{StorageProbe, StorageSight};
 use raft_node::status::LogPosition;
@@ -40,16 +40,16 @@ struct Seen {
 /// Runs `work` on the storage in `folder`. When this returns, all writes to the folder have ended.
 fn with_storage<T>(
     folder: &Path,
-    work: impl AsyncFnOnce(&mut StorageProbe<Table>) -> std::io::Result<T>,
+    work: impl AsyncFnOnce(&mut StorageProbe<Table>, &Disk) -> std::io::Result<T>,
 ) -> Result<T, String> {
     let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let runtime = system::runtime(tokio.handle().clone());
     tokio.block_on(runtime.enter(async {
         let worked = async {
             let disk = real::open(folder).map_err(|error| error.to_string())?;
-            let storage = StorageProbe::open(runtime.clone(), disk, Arc::new(Table)).await;
+            let storage = StorageProbe::open(runtime.clone(), disk.clone(), Arc::new(Table)).await;
             let mut storage = storage.map_err(|error| error.to_string())?;
-            work(&mut storage).await.map_err(|error| error.to_string())
+            work(&mut storage, &disk).await.map_err(|error| error.to_string())
         };
         let worked = worked.await;
         // The threads of the writer and of sled end slightly later than the storage.
@@ -64,12 +64,19 @@ fn with_storage<T>(
     }))
 }
 
-fn see(folder: &Path) -> Result<Seen, String> {
-    with_storage(folder, async |storage| {
+/// Returns the data, and whether the scrubber reports a repair of its files.
+fn see(folder: &Path) -> Result<(Seen, bool), String> {
+    with_storage(folder, async |storage, disk| {
         let sight = storage.sight().await?;
         let entries = storage.entries().await?;
         let rows = storage.read(|rows| rows.range(&[], None, usize::MAX))?;
-        Ok(Seen { sight, entries, rows })
+
+        let mut is_repaired = false;
+        for position in 0.. {
+            let Some(file) = disk.store.scrub_file(position).expect("the files can be read") else { break };
+            is_repaired |= !file.rewritten.is_empty() || !file.awaiting_save.is_empty();
+        }
+        Ok((Seen { sight, entries, rows }, is_repaired))
     })
 }
 
@@ -87,7 +94,7 @@ fn command(index: u64) -> Bytes {
 
 /// Fills a folder with a vote, a snapshot, a purged log, and entries and rows in pieces.
 fn fill(folder: &Path) {
-    let filled = with_storage(folder, async |storage| {
+    let filled = with_storage(folder, async |storage, _| {
         storage.vote(1).await?;
         storage.append(1, 0, (0..60).map(command).collect()).await?;
         storage.apply(50).await?;
@@ -170,7 +177,8 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
     let scratch = tempfile::tempdir().unwrap();
     let whole = scratch.path().join("whole");
     fill(&whole);
-    let truth = see(&whole).unwrap();
+    let (truth, is_repaired) = see(&whole).unwrap();
+    assert!(!is_repaired);
     assert_eq!((truth.entries.len(), truth.rows.len()), (59, 20));
     let mut random = SeededRandom::new(7);
     let (mut noticed, mut harmless) = (0, 0);
@@ -187,7 +195,7 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
             match see(&damaged) {
                 Err(_) => noticed += 1,
                 // A damaged snapshot is skipped with an error message. The state does not need it.
-                Ok(seen) if seen.sight.snapshot < truth.sight.snapshot => {
+                Ok((seen, _)) if seen.sight.snapshot < truth.sight.snapshot => {
                     let sight = StorageSight { snapshot: truth.sight.snapshot, ..seen.sight };
                     assert_eq!(
                         Seen { sight, ..seen },
@@ -197,13 +205,17 @@ fn a_flipped_bit_is_noticed_or_changes_nothing() {
                     );
                     noticed += 1;
                 }
-                Ok(seen) => {
+                Ok((seen, is_repaired)) => {
                     assert!(
                         seen == truth,
                         "bit {bit} at {position} of {} changed what is read",
                         name.display()
                     );
-                    harmless += 1;
+                    if is_repaired {
+                        noticed += 1;
+                    } else {
+                        harmless += 1;
+                    }
                 }
             }
             fs::remove_dir_all(&damaged).unwrap();
