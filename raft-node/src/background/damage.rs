@@ -12,8 +12,10 @@ use crate::lifecycle::Lifecycle;
 use crate::observe::status::{Phase, StopReason};
 use crate::repair::donors::{Dialer, Donors};
 use crate::repair::{ROUND_PAUSE, addresses_at_start};
+use crate::requests::read_index::is_quorum;
 use crate::snapshot::on_thread;
 use crate::storage::damage_mark;
+use crate::types::Member;
 
 /// Time for which members that answer may lack a copy. They may be behind, or this node may be about to drop the item too.
 const LAG_TIME_MAX: Duration = Duration::from_secs(3);
@@ -74,8 +76,7 @@ async fn repair_reported(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Result<(
 
         let now = lifecycle.runtime.now();
         // A node stops so that it holds up no other. That is of no use if those that answer are no majority without it.
-        let is_dispensable = donors.addresses().len() > donors.silent.len() + 1;
-        if !donors.silent.is_empty() && !is_dispensable {
+        if !donors.silent.is_empty() && !are_quorum(lifecycle, &donors) {
             asking_since = now;
         }
         if now - asking_since >= if donors.silent.is_empty() { LAG_TIME_MAX } else { PATIENCE } {
@@ -83,6 +84,24 @@ async fn repair_reported(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Result<(
         }
         lifecycle.runtime.sleep(ROUND_PAUSE).await;
     }
+}
+
+/// Returns whether the donors that have answered are a quorum. Learners give copies too, but have no vote.
+fn are_quorum(lifecycle: &Lifecycle, donors: &Donors) -> bool {
+    let running = lifecycle.running();
+    let stored = match running {
+        Some(running) => Arc::clone(&running.metrics.borrow_watched().membership_config),
+        None => Arc::new(lifecycle.host.membership()),
+    };
+    let address_of = |member: &Member| match running {
+        Some(running) => running.network.addresses.of(member.incarnation, &member.address),
+        None => member.address.clone(),
+    };
+
+    let answered = donors.addresses();
+    let members = stored.nodes().filter(|(_, member)| answered.contains(&address_of(member)));
+    let ids: Vec<u64> = members.map(|(id, _)| *id).collect();
+    !ids.is_empty() && is_quorum(stored.membership().get_joint_config(), &ids)
 }
 
 fn donors(lifecycle: &Lifecycle, dialer: &Dialer) -> Donors {

@@ -228,7 +228,7 @@ async fn confirm_by_witnesses(running: &Running, context: Option<(u64, Ballot)>)
     join_all(questions).await.into_iter().all(|theirs| theirs.is_ok_and(agrees)).then_some(committed)
 }
 
-fn is_quorum(voters: &[BTreeSet<u64>], witnesses: &[u64]) -> bool {
+pub(crate) fn is_quorum(voters: &[BTreeSet<u64>], witnesses: &[u64]) -> bool {
     if plant::TWO_ARE_A_QUORUM.is_planted() && witnesses.len() >= 2 {
         return true;
     }
