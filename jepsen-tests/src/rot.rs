@@ -71,6 +71,12 @@ fn marker(key: &str) -> Vec<u8> {
     format!("<value of {key}>").into_bytes()
 }
 
+/// Returns the index of the log entry that a refusal names.
+fn entry_in(refusal: &str) -> Option<u64> {
+    let (_, rest) = refusal.split_once("log entry ")?;
+    rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
+}
+
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
@@ -219,7 +225,18 @@ impl Story {
             let pause_ms = self.pick(&[0, 2, 10, 300]);
             self.nodes.clock.sleep(Duration::from_millis(pause_ms)).await;
         }
-        self.nodes.agree().await
+        let Err(why) = self.nodes.agree().await else { return Ok(()) };
+        let node = NODES.into_iter().find(|node| self.has_lost_last_copy_of_entry(*node)).ok_or(why)?;
+        self.note(format!("node {node} had the last copy of a damaged log entry"));
+        self.nodes.rebuild(node).await
+    }
+
+    /// Returns whether a node has refused to start for a log entry that all others have purged, so that none can repair it.
+    fn has_lost_last_copy_of_entry(&self, node: u64) -> bool {
+        let Some(index) = self.nodes.server(node).err().as_deref().and_then(entry_in) else { return false };
+        let purged_of = |other| self.nodes.server(other).ok()?.node().status().purged;
+        let mut others = NODES.into_iter().filter(|other| *other != node);
+        others.all(|other| purged_of(other).is_some_and(|purged| purged.index >= index))
     }
 
     async fn flip_anywhere(&mut self) -> Result<(), String> {
