@@ -70,3 +70,15 @@ fn a_chain_that_is_too_long_to_list_is_neither_read_nor_called_verified() {
         assert_eq!(scrubbed.damaged, []);
     });
 }
+
+#[test]
+fn a_chain_asks_for_a_full_snapshot_before_it_is_too_long_to_list() {
+    on_site(async |site| {
+        let small = site.archive.clone().listing_at_most(9);
+        site.full(1).await;
+        for count in 1..=9 {
+            site.segment(count, count + 1).await;
+            assert_eq!(site.catalogue().await.chains()[0].is_long(&small), count >= 6);
+        }
+    });
+}
