@@ -82,6 +82,7 @@ impl StartupConfig {
             },
             home: standing.home.clone(),
             awaits_restore: standing.awaits_restore,
+            has_set_aside: standing.has_set_aside,
             is_forced: standing.is_forced,
             needs_majority: standing.has_taken_over,
             further: self.unlisted(),
@@ -115,7 +116,11 @@ impl StartupConfig {
 
     /// Checks by a linearizable read that the other members are a quorum without this node.
     async fn check_quorum_of_others(&self) -> Result<(), String> {
-        let contact = self.contact(&self.others())?;
+        let others = self.others();
+        if others.is_empty() {
+            return Err("no other member is listed".to_owned());
+        }
+        let contact = self.contact(&others)?;
         contact.client.get("rebuild").await.map(drop).map_err(|refusal| refusal.to_string())
     }
 
@@ -181,6 +186,8 @@ impl StartupConfig {
                 Decision::Resume => removal::notice(self, server, current.as_ref()).await,
                 // The end of the process reports these, when they are durable.
                 Decision::Refuse(_) | Decision::Leave(_) => None,
+                // An operator may kill the node as soon as it reports something.
+                _ if !server.node().has_recorded(&decision) => None,
                 _ => notice::of(self, server, &decision),
             };
             if notice != current {

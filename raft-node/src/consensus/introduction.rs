@@ -74,6 +74,12 @@ pub(crate) struct NodeInfo {
     /// The node decides between rival clusters by their histories. Version 0.1.3 and earlier ones do not.
     #[serde(rename = "h", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) compares_histories: bool,
+    /// The node's folder holds data that was set aside.
+    #[serde(rename = "u", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_set_aside: bool,
+    /// Cluster in which this empty node once had data.
+    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) lost_cluster: Option<u128>,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

@@ -16,7 +16,7 @@ use crate::consensus::decision::{decide, successor};
 use crate::observe::status::{Phase, StopReason};
 use crate::outcome::Age;
 use crate::storage::ancestry::Ancestry;
-use crate::storage::identity::{Departure, Transit};
+use crate::storage::identity::{Departure, Loss, Transit};
 use crate::types::Member;
 
 impl Lifecycle {
@@ -117,6 +117,17 @@ impl Lifecycle {
             && matches!(self.lock().decision, Decision::Wait(Wait::Upstart { .. }))
     }
 
+    /// Returns whether what the node has learned with `decision` is durable.
+    pub(crate) fn has_recorded(&self, decision: &Decision) -> bool {
+        match decision {
+            Decision::Wait(Wait::Upstart { .. }) => self.lock().identity.is_upstart,
+            Decision::Join(join) => {
+                self.loss_of(join).is_none_or(|loss| self.lock().identity.loss == Some(loss))
+            }
+            _ => true,
+        }
+    }
+
     /// Compares this node's data with that of the cluster that has caused `decision`.
     pub(crate) fn comparison(&self, decision: &Decision) -> Option<Comparison> {
         self.with_facts(|facts| Comparison::of(facts, decision))
@@ -139,9 +150,18 @@ impl Lifecycle {
 
     fn join(self: &Arc<Self>, join: Join) {
         self.set_phase(join.lost.map_or(Phase::Joining, |id| Phase::Replaced { id }));
+        if let Some(loss) = self.loss_of(&join) {
+            self.amend_identity(|identity| identity.loss = Some(loss));
+        }
         if join.is_rejoin {
             self.amend_identity(|identity| identity.transit = Some(Transit::Rejoining(join.home)));
         }
+    }
+
+    /// Returns the loss that a cluster has told this node of, unless the data was set aside.
+    fn loss_of(&self, join: &Join) -> Option<Loss> {
+        let is_unexplained = join.lost.is_some() && !self.settings.has_set_aside;
+        is_unexplained.then(|| Loss { cluster: join.home.cluster, token: self.settings.token.clone() })
     }
 
     fn resume(self: &Arc<Self>) {

@@ -67,6 +67,10 @@ impl Lifecycle {
         };
         // A folder that has given way must not make another one do the same.
         let has_departed = self.is_leaving();
+        let loss = identity
+            .loss
+            .as_ref()
+            .filter(|loss| identity.cluster.is_none() && loss.token == self.settings.token);
         NodeInfo {
             process: self.process,
             token: self.settings.token.clone(),
@@ -75,6 +79,8 @@ impl Lifecycle {
             is_growing: identity.transit == Some(Transit::Growing),
             is_old_copy: !self.contacts.is_whole(),
             compares_histories: true,
+            has_set_aside: self.settings.has_set_aside,
+            lost_cluster: loss.map(|loss| loss.cluster),
             ancestry: identity.ancestry.clone(),
             membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
             membership_since: LogPosition::from(*head.membership.log_id()),

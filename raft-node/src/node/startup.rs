@@ -12,6 +12,12 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.decision()
     }
 
+    /// Returns whether what the node has learned with `decision` is durable.
+    #[doc(hidden)]
+    pub fn has_recorded(&self, decision: &Decision) -> bool {
+        self.lifecycle.has_recorded(decision)
+    }
+
     /// Compares the node's data with that of the cluster that has caused `decision`; `None` if none was heard.
     #[doc(hidden)]
     pub fn comparison(&self, decision: &Decision) -> Option<Comparison> {

@@ -50,6 +50,17 @@ pub(crate) struct Identity {
     /// This cluster has begun without the data of `successor`, which may not have served yet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_upstart: bool,
+    /// It counts only while the node has no cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) loss: Option<Loss>,
+}
+
+/// What an empty node has learned from a cluster: that it had data there. Its volume may only be unmounted, so it founds no cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Loss {
+    pub(crate) cluster: u128,
+    /// Cluster token in the settings at that time. Another one is an order to begin anew.
+    pub(crate) token: Option<String>,
 }
 
 /// Unfinished step in the life of a folder, which a restart must not forget.
@@ -129,6 +140,7 @@ impl Identity {
             rival: None,
             successor: None,
             is_upstart: false,
+            loss: None,
         }
     }
 
@@ -262,6 +274,7 @@ mod tests {
             rival: None,
             successor: None,
             is_upstart: false,
+            loss: None,
         }
     }
 }

@@ -102,6 +102,12 @@ async fn follow(site: &mut Site, number: u64, best: u64, advice: Advice) -> Resu
         Advice::StartFounders(absent) if absent.iter().any(|it| it.obstacle == Obstacle::AwaitsRestore) => {
             restore(site, number).await?;
         }
+        Advice::StartFounders(absent) => {
+            for lost in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::Lost(_))) {
+                let machine = site.numbers().find(|it| layout::name(*it) == lost.address);
+                site.change_folder(Act::SetAside, machine.ok_or("the advice names no machine")?).await?;
+            }
+        }
         _ => {}
     }
     Ok(())

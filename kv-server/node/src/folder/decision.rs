@@ -105,6 +105,8 @@ pub struct Standing {
     /// Cluster to which the data that was set aside last has given way.
     pub(crate) home: Option<Home>,
     pub(crate) awaits_restore: bool,
+    /// See [`raft_node::startup::StartupSettings::has_set_aside`].
+    pub(crate) has_set_aside: bool,
     pub(crate) has_taken_over: bool,
     /// A script may have meant to delete the data, so it is set aside if the cluster has removed the node.
     pub(crate) is_cleaned_up: bool,
@@ -159,7 +161,9 @@ pub(super) fn decide(state: &FolderState, orders: Orders) -> Result<Step, Refusa
         _ => {}
     }
 
-    if matches!(state.mark, Marking::Deleted { .. }) && !is_cleaned_up(state, orders) {
+    // An unfinished restore keeps the node from starting empty, whatever has happened to `member/`.
+    let is_unfinished = matches!(state.own, Data::Unfinished);
+    if matches!(state.mark, Marking::Deleted { .. }) && !is_cleaned_up(state, orders) && !is_unfinished {
         if orders.is_joining || !state.own.has_keys() || plant::CLEAN_UP_WIPES.is_planted() {
             return Ok(Step::SetAside("member/ was deleted, so this node starts empty".to_owned()));
         }
@@ -227,6 +231,8 @@ pub(super) fn standing(state: &FolderState, orders: Orders) -> Standing {
     Standing {
         home: state.asides.last().and_then(|aside| aside.data.glance()?.home.clone()),
         awaits_restore: state.awaits_restore,
+        // A node without its volume may have set a blank cluster of its own aside.
+        has_set_aside: state.asides.iter().any(|aside| !aside.is_unasked || aside.data.has_keys()),
         has_taken_over: state.takeover.record().is_some(),
         is_cleaned_up: is_cleaned_up(state, orders),
         is_readded: orders.is_joining && is_cleaned_up(state, orders),

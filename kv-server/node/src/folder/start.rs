@@ -105,10 +105,9 @@ impl DataFolder {
             let state = self.state()?;
             match decision::repair(&state) {
                 None => return Ok(state),
-                Some(Repair::FinishMove) => tell(&moved(
-                    "the last process had begun to set the data aside",
-                    &aside::set_aside(volume, By::Node)?,
-                )),
+                Some(Repair::FinishMove) => {
+                    tell(&moved("the data has been set aside", &aside::set_aside(volume, By::Node)?))
+                }
                 Some(Repair::UndoForce(former)) => {
                     aside::discard(volume)?;
                     aside::put_back(volume, &former)?;

@@ -94,5 +94,7 @@ fn of_join(startup: &StartupConfig, server: &Server, join: &Join) -> Option<Noti
 
 /// Returns the sentence that an empty node has lost the data of the node `id`.
 pub(super) fn lost(id: u64) -> String {
-    format!("this node's data is lost: its folder is empty, and the cluster knows node {id}")
+    format!(
+        "this node's data is lost: its folder is empty (is its volume mounted?), and the cluster knows node {id}"
+    )
 }

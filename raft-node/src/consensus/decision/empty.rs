@@ -109,6 +109,9 @@ fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obst
     if other.info.is_restoring {
         return Err(Obstacle::AwaitsRestore);
     }
+    if let Some(cluster) = other.info.lost_cluster {
+        return Err(Obstacle::Lost(cluster));
+    }
     if other.number != number {
         return Err(Obstacle::Number(other.number));
     }

@@ -25,6 +25,8 @@ pub struct StartupSettings {
     pub name: String,
     /// An empty node expects the data of a restored member, and founds no cluster.
     pub awaits_restore: bool,
+    /// The folder holds data that was set aside. So it is the member's real one, and no mount point without its volume.
+    pub has_set_aside: bool,
     /// Cluster to which an empty node returns, after its folder was set aside.
     pub home: Option<Home>,
     /// An operator wants the node to go on without members that are gone.
@@ -190,7 +192,7 @@ impl Facts<'_> {
 
     /// Returns another cluster as one to join. Only an operator makes this node a new member of it.
     pub(crate) fn home_in(&self, cluster: u128) -> Option<Home> {
-        let peer = self.peers_of(Some(cluster)).next()?;
+        let peer = self.peers().chain(self.heard()).find(|peer| peer.cluster == Some(cluster))?;
         Some(Home { is_newcomer: false, ..self.home_with(peer) })
     }
 

@@ -67,9 +67,12 @@ pub(crate) fn successor(facts: &Facts<'_>, decision: &Decision) -> Option<Home> 
 }
 
 /// Keeps a node from serving that has met its `successor` in an earlier start. Silence may only be a restart of that cluster, so
-/// it takes an order to go on: a forced start here, or the removal of the data from all its members.
+/// it takes an order to go on: a forced start here, or `set-aside` on all its members.
 fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
-    let is_emptied = |peer: &Report| peer.cluster.is_none() || peer.cluster == facts.own.cluster;
+    // An empty folder alone is no order: its volume may not be mounted.
+    let is_emptied = |peer: &Report| {
+        peer.info.has_set_aside && (peer.cluster.is_none() || peer.cluster == facts.own.cluster)
+    };
     let mut remaining = successor.addresses.iter().filter(|it| !facts.peer_at(it).is_some_and(is_emptied));
     let address = remaining.next().filter(|_| !facts.settings.is_forced)?.clone();
     if facts.waited < SUCCESSOR_PATIENCE {
@@ -78,6 +81,9 @@ fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
     if facts.is_upstart {
         // A takeover needs this node's answer before it can serve.
         return Some(Decision::Wait(Wait::Upstart { address, cluster: successor.cluster }));
+    }
+    if facts.peer_at(&address).is_some_and(|peer| peer.cluster.is_none()) {
+        return Some(Decision::Refuse(Refusal::SuccessorEmpty(address)));
     }
     Some(Decision::Refuse(Refusal::Superseded { cluster: successor.cluster, address }))
 }

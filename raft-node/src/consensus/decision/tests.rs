@@ -152,6 +152,7 @@ fn a_founder_that_does_not_fit_is_named() {
         (empty(2, ALL), Obstacle::List(ALL.to_vec())),
         (empty(2, &[1, 2]).with(|info| info.token = Some("blue".to_owned())), Obstacle::Token),
         (empty(2, &[1, 2]).with(|info| info.is_restoring = true), Obstacle::AwaitsRestore),
+        (empty(2, &[1, 2]).with(|info| info.lost_cluster = Some(OLD)), Obstacle::Lost(OLD)),
     ] {
         assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &[other])), [(2, obstacle)]);
     }
@@ -463,7 +464,8 @@ fn a_restarted_upstart_waits_until_the_data_is_given_up() {
     let mut learned = None;
     decision_with(&own, &[importer(2, 3, 80, ALL)], |facts| learned = successor(facts, &decide(facts)));
 
-    for (reports, resumes) in [(vec![], false), (vec![empty(2, ALL)], true)] {
+    let emptied = empty(2, ALL).with(|info| info.has_set_aside = true);
+    for (reports, resumes) in [(vec![], false), (vec![empty(2, ALL)], false), (vec![emptied], true)] {
         decision_with(&own, &reports, |facts| {
             let restarted = Facts {
                 own: own.clone(),

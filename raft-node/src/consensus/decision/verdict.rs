@@ -134,6 +134,8 @@ pub enum Obstacle {
     Token,
     /// It has the data of this cluster.
     Data(u128),
+    /// It is empty, and this cluster has told it that it had data.
+    Lost(u128),
     /// It is empty, and expects a restored member.
     AwaitsRestore,
     /// It has lost etcd's data, as too many others have.
@@ -169,6 +171,8 @@ pub enum Refusal {
         /// Address of one of its members.
         address: String,
     },
+    /// As [`Refusal::Superseded`], but the member at this address no longer has the new cluster's data.
+    SuccessorEmpty(String),
     /// The folder is older than the replacement of its node.
     Replaced {
         /// Id of the folder's node.
@@ -229,6 +233,7 @@ impl fmt::Display for Absent {
             Obstacle::List(list) => write!(f, "has another list of members: {list:?}"),
             Obstacle::Token => f.write_str("has another cluster token"),
             Obstacle::Data(cluster) => write!(f, "still has the data of cluster {cluster:032x}"),
+            Obstacle::Lost(cluster) => write!(f, "is empty, but had data in cluster {cluster:032x}"),
             Obstacle::AwaitsRestore => f.write_str("expects the data of a restore"),
             Obstacle::Empty => f.write_str("has no data of etcd"),
         }
@@ -257,6 +262,11 @@ impl fmt::Display for Refusal {
                 f,
                 "this data belongs to a cluster that a restore has replaced: {address} has served the new cluster \
                  {cluster:032x}"
+            ),
+            Self::SuccessorEmpty(address) => write!(
+                f,
+                "this data belongs to a cluster that a restore has replaced. {address} has served the new cluster, but is \
+                 empty now. First check that its volume is mounted"
             ),
             Self::Replaced { id, successor } => write!(
                 f,

@@ -25,7 +25,6 @@ impl Site {
         match act {
             Act::Kill => {}
             Act::Wipe | Act::Lose => {
-                self.order(number, Keys::new());
                 self.machines.wipe(number);
                 self.host_mut(number).past = Past::default();
                 self.host_mut(number).is_lost = act == Act::Lose;
@@ -38,7 +37,6 @@ impl Site {
             Act::TakeImage => self.host_mut(number).image = Some(image),
             Act::PutImage => {
                 let image = self.host(number).image.clone().ok_or("the installation has left no image")?;
-                self.order(number, Keys::new());
                 self.machines.put_folder(number, image.volume.copy());
                 let host = self.host_mut(number);
                 if let Some(saved) = &mut host.saved_member {

@@ -221,6 +221,10 @@ fn remedies(absent: &[Absent]) -> String {
             "Check that each member has the right volume, and choose one side. On each member of the other side, stop \
              the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
+        Obstacle::Lost(_) => {
+            "Mount the members' volumes, or restore a backup. To start empty instead, stop each member that had data, run \
+             `kv-server set-aside DIR`, and start it"
+        }
         Obstacle::AwaitsRestore => {
             "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` or `recover` there, and \
              start it. To start empty instead, run only `set-aside` on each member that expects a restore"

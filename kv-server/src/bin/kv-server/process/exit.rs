@@ -132,7 +132,8 @@ impl fmt::Display for Exit {
             Self::Disk(error @ OpenError::Damaged { .. }) => write!(f, "{error}\n{REBUILD}"),
             Self::Disk(error @ OpenError::Unfinished { .. }) => write!(
                 f,
-                "{error}. If its source is gone, run `kv-server set-aside DIR`, and replace this member"
+                "{error}. If its source is gone, run `kv-server set-aside DIR`. Then replace this member, or `recover` an \
+                 earlier set-aside-N in that folder"
             ),
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {

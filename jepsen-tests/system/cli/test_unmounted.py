@@ -1,0 +1,46 @@
+"""A volume that is not mounted looks like an empty folder. That is no order to serve old or empty data."""
+
+import pytest
+from rig import Cluster, Rig, flags
+
+pytestmark = pytest.mark.gate
+
+
+def refuses(cluster: Cluster, cause: str, *nodes: int) -> None:
+    cluster.start(*nodes)
+    for node in nodes:
+        process = cluster.processes.pop(node)
+        process.wait(7)
+        assert cause in process.output()
+
+
+def test_an_unmounted_survivor_does_not_bring_the_old_cluster_back(rig: Rig, cluster: Cluster) -> None:
+    cluster.kv("put", "key", "old")
+    cluster.stop()
+    cluster.data(2).rename(rig.folder / "survivor")
+    identity = flags({name: cluster.settings(2)[name] for name in ("id", "members", "data")})
+    rig.run(rig.kv_server, "recover", "survivor", *identity)
+    cluster.start(2)
+    cluster.kv("put", "key", "new")
+    for node in (1, 3):
+        refuses(cluster, "a restore has replaced", node)
+
+    cluster.wipe(2)
+    cluster.start(2)
+    cluster.processes[2].wait_for_output("no cluster yet")
+    refuses(cluster, "check that its volume is mounted", 1, 3)
+
+
+def test_a_node_that_knows_of_its_loss_bootstraps_only_on_an_order(rig: Rig, cluster: Cluster) -> None:
+    cluster.kv("put", "key", "precious")
+    cluster.wipe(3)
+    cluster.start(3)
+    cluster.processes[3].wait_for_output("this node's data is lost")
+    cluster.kill()
+    cluster.wipe(1, 2)
+    cluster.start()
+    cluster.processes[1].wait_for_output("node 3 at .* is empty, but had data in cluster")
+
+    cluster.stop(3)
+    rig.run(rig.kv_server, "set-aside", cluster.data(3))
+    cluster.up().kv("get", "key", code=3)
