@@ -493,7 +493,7 @@ impl Client {
     fn try_begin(&self, deadline: Instant) -> Result<Write, Full> {
         let (runtime, mut sessions) = (self.inner.runtime(), self.inner.sessions());
         let now = runtime.boot_time();
-        let (id, sequence) = sessions.reserve(now, runtime.random_u64())?;
+        let (id, sequence) = sessions.reserve(now, runtime.nonce())?;
         let token = sessions.token(id, sequence, now, runtime.wall_ms());
         drop(sessions);
         Ok(Write {

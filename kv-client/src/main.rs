@@ -3,6 +3,10 @@
 
 mod cli;
 
+/// Bulk commands allocate for each request, which is slow with the allocators of glibc and musl.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() {
     cli::main();
 }

@@ -131,6 +131,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Fills `bytes` with random bytes: from the system on a real machine, from the seed in simulation.
     fn fill_random(&self, bytes: &mut [u8]);
 
+    /// Returns a random number from the processor, if it has a generator.
+    #[doc(hidden)]
+    fn hardware_random(&self) -> Option<u64> {
+        None
+    }
+
     /// Records an event in the trace of a simulation. Real machines have no trace: the default does nothing.
     fn trace(&self, _event: &dyn Fn() -> String) {}
 }
@@ -266,6 +272,12 @@ impl Runtime {
         let mut bytes = [0; 16];
         self.fill_random(&mut bytes);
         u128::from_be_bytes(bytes)
+    }
+
+    /// Returns a number that differs between copies of this process. Cheaper than [`Runtime::random_u64`], but not for secrets.
+    #[doc(hidden)]
+    pub fn nonce(&self) -> u64 {
+        self.backend.hardware_random().unwrap_or_else(|| self.random_u64())
     }
 
     /// Records an event in the trace of a simulation; `event` is not called on a real machine.

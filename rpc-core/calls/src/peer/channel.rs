@@ -154,7 +154,7 @@ impl Link {
         let compress = request.compress.unwrap_or(inner.policy.compress);
         let compress = compress && peer_inflates(inner, self.target, now)?;
         let (form, body) = envelope::pack(meta, request.body.clone(), compress)?;
-        let tag = self.is_copy_safe.then(|| CallTag::new(inner.runtime.random_u64(), form, &body));
+        let tag = self.is_copy_safe.then(|| CallTag::new(inner.runtime.nonce(), form, &body));
         let (form, body) = match tag {
             Some(tag) => tag.attach(form, body),
             None => (form, body),

@@ -85,6 +85,16 @@ impl Backend for System {
     fn fill_random(&self, bytes: &mut [u8]) {
         getrandom::fill(bytes).expect("the system's random generator works");
     }
+
+    /// This generator has no state in memory, so neither a fork nor the snapshot of a machine copies it.
+    #[cfg(target_arch = "x86_64")]
+    fn hardware_random(&self) -> Option<u64> {
+        // The check of the processor is slow in a virtual machine.
+        static GENERATOR: std::sync::OnceLock<Option<rdrand::RdRand>> = std::sync::OnceLock::new();
+        let mut generator = (*GENERATOR.get_or_init(|| rdrand::RdRand::new().ok()))?;
+        // Faulty processors report success with these two numbers.
+        rand_core::TryRng::try_next_u64(&mut generator).ok().filter(|number| ![0, u64::MAX].contains(number))
+    }
 }
 
 /// Returns the clock of [`std::time::Instant`] as a number, if it can be read directly. That takes half as many instructions.
