@@ -7,6 +7,7 @@
 //! Several sockets with a task each (SO_REUSEPORT) would not make a connection faster, because it is one pair
 //! of addresses and stays on one socket.
 
+mod answered;
 mod channel;
 mod doorbell;
 mod driver;

@@ -10,9 +10,10 @@ use std::vec::Drain;
 
 use bytes::Bytes;
 use rpc_core_runtime::driver::DatagramSocket;
-use rpc_core_runtime::{BoxFuture, Instant, Task, panic_message};
+use rpc_core_runtime::{Abort, BoxFuture, Instant, panic_message};
 use rpc_core_transport::endpoint::{CallId, ConnId, Datagram, Event, Form};
 
+use super::answered::Answered;
 use super::drops::Drops;
 use super::serving::{Arrival, Caller, Callers, serve};
 use super::state::{RETRY_AFTER, State};
@@ -59,7 +60,7 @@ fn end(inner: &Inner) {
     state.roster.end();
     drop(state);
     sessions::end(lost);
-    serving.iter().for_each(Task::abort);
+    serving.iter().for_each(|abort| abort());
     waiting.into_iter().for_each(Waker::wake);
     inner.quiet.notify_waiters();
 }
@@ -72,6 +73,7 @@ async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
     let mut drops = Drops::default();
     let mut patience = Patience::new(inner.spin);
     let mut pace = Pace::default();
+    let mut answered = Answered::default();
     loop {
         let (timeout, span) = {
             let state = inner.lock();
@@ -88,14 +90,20 @@ async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
         }
         let mut arrived = datagrams.drain(..);
         loop {
-            let was_noticed = round(inner, &mut arrived, pace.events);
+            let was_noticed = round(inner, &mut arrived, pace.events, &mut answered);
             tell_drops(inner, &mut drops);
-            if was_noticed || inner.doorbell.is_rung() {
-                // Callers and handlers that were woken run first, so that everything is sent together.
-                yield_once().await;
+            loop {
+                answered.wake_group(pace.events);
+                if was_noticed || inner.doorbell.is_rung() {
+                    // Callers and handlers that were woken run first, so that everything is sent together.
+                    yield_once().await;
+                }
+                inner.doorbell.answer();
+                flush(inner, socket, &mut buffer).await;
+                if answered.is_empty() {
+                    break;
+                }
             }
-            inner.doorbell.answer();
-            flush(inner, socket, &mut buffer).await;
             if arrived.len() == 0 {
                 break;
             }
@@ -252,7 +260,12 @@ impl Timer {
 
 /// Runs one round of the endpoint: handles datagrams until there are `events_max` events, the timers after the
 /// last datagram, and then the events. Returns true if a caller or a handler is affected.
-fn round(inner: &Arc<Inner>, arrived: &mut Drain<'_, Datagram>, events_max: usize) -> bool {
+fn round(
+    inner: &Arc<Inner>,
+    arrived: &mut Drain<'_, Datagram>,
+    events_max: usize,
+    answered: &mut Answered,
+) -> bool {
     let now = inner.runtime.now();
     let methods;
     let mut round;
@@ -287,11 +300,11 @@ fn round(inner: &Arc<Inner>, arrived: &mut Drain<'_, Datagram>, events_max: usiz
     };
     let was_noticed =
         !(round.woken.is_empty() && round.arrivals.is_empty() && round.dropped.is_empty() && lost.is_empty());
-    round.woken.into_iter().for_each(Waker::wake);
+    answered.add(round.woken);
     sessions::end(lost);
     // Not under the lock: the destructors of an aborted handler may use this peer.
-    for task in round.dropped {
-        task.abort();
+    for abort in round.dropped {
+        abort();
     }
     serve(inner, round.arrivals);
     was_noticed
@@ -337,7 +350,7 @@ struct Round<'a> {
     /// Callers to wake.
     woken: Vec<Waker>,
     /// Handlers to stop.
-    dropped: Vec<Task<()>>,
+    dropped: Vec<Abort>,
 }
 
 impl<'a> Round<'a> {
@@ -366,7 +379,7 @@ impl<'a> Round<'a> {
                 self.woken.extend(state.waiting.end(conn, call, Ended::Answered { status, form, body }));
             }
             Event::Cancelled { conn, call } => match state.serving.remove(&(conn, call)) {
-                Some(task) => self.dropped.push(task),
+                Some(abort) => self.dropped.push(abort),
                 // The request may have arrived in the same round.
                 None => {
                     if let Some(index) =
@@ -472,7 +485,7 @@ impl State {
     }
 
     /// Ends all calls. Returns the handlers to abort and the callers to wake, both without the lock.
-    fn end(&mut self) -> (Vec<Task<()>>, Vec<Waker>) {
+    fn end(&mut self) -> (Vec<Abort>, Vec<Waker>) {
         self.ended = true;
         let serving = std::mem::take(&mut self.serving);
         (serving.into_values().collect(), self.waiting.close())

@@ -110,8 +110,9 @@ pub(super) fn serve(inner: &Arc<Inner>, arrivals: Vec<Arrival<'_>>) {
     }
     // Under the lock, so that no task can end before it is in the table.
     for (conn, call, tag, serving) in waiting {
-        let task = inner.runtime.spawn("handler", finish(Arc::clone(inner), conn, call, tag, serving));
-        state.serving.insert((conn, call), task);
+        let abort =
+            inner.runtime.spawn_detached("handler", finish(Arc::clone(inner), conn, call, tag, serving));
+        state.serving.insert((conn, call), abort);
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rpc_core_runtime::{Instant, Runtime, Task};
+use rpc_core_runtime::{Abort, Instant, Runtime};
 use rpc_core_transport::endpoint::{CallId, ConnId, Endpoint};
 
 use super::restores::Restores;
@@ -29,7 +29,7 @@ pub(super) struct State {
     /// Callers that wait for an answer.
     pub(super) waiting: Waiting,
     /// Running handlers.
-    pub(super) serving: BTreeMap<(ConnId, CallId), Task<()>>,
+    pub(super) serving: BTreeMap<(ConnId, CallId), Abort>,
     /// Sessions of the connections that carry services or streams.
     pub(super) sessions: BTreeMap<ConnId, Arc<Session>>,
     /// Sessions of lost connections, which must be ended without the lock.

@@ -16,7 +16,7 @@ fn a_peer_that_serves_as_much_as_it_can_says_so_before_work_starts() {
         let fill = |count: usize| {
             let tasks = (0..count).map(|index| {
                 let key = (ConnId(0), CallId(index as u64));
-                (key, observer.spawn("handler", std::future::pending()))
+                (key, observer.spawn_detached("handler", std::future::pending()))
             });
             server.inner.lock().serving = tasks.collect();
         };
