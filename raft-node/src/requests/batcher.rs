@@ -2,7 +2,8 @@
 //!
 //! A lone request begins its round at once. Under load, two rules make batches:
 //! - A request wakes the batcher only after its thread has run its other tasks, which may add theirs.
-//! - The next batch fills until the rounds before it have ended, for at most [`FILLING_TIME_MAX`].
+//! - The next batch fills until the rounds before it have ended, for at most [`FILLING_TIME_MAX`]. A large one goes as
+//!   soon as it has half the size of the last, so that clients, leader and followers each have a batch to work on.
 //!
 //! A round begins after all of its requests were added. Linearizable reads rely on that.
 
@@ -22,6 +23,8 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 pub(super) const LOADED_COUNT: usize = 4;
 /// Maximum time of that wait. With a slow disk or distant members, several rounds are under way.
 pub(super) const FILLING_TIME_MAX: Duration = Duration::from_millis(5);
+/// Minimum size of a batch that does not wait for the rounds before it.
+const OVERLAPPING_COUNT_MIN: usize = 16;
 
 /// Queue of requests, with the task that serves them. The task ends when this is dropped.
 pub(super) struct Batcher<T>(Arc<Mutex<Queue<T>>>);
@@ -30,6 +33,8 @@ struct Queue<T> {
     waiting: Vec<T>,
     /// Set while the task is ready for another batch.
     task: Option<Waker>,
+    /// Number of requests for which it wants to be woken.
+    awaited_count: usize,
     /// The last batch was no lone request. Its clients come back together, and the first of them should not go alone.
     is_shared: bool,
     is_closed: bool,
@@ -43,7 +48,8 @@ impl<T: Send + 'static> Batcher<T> {
         rounds_max: usize,
         round: impl Fn(Vec<T>) -> BoxFuture<()> + Send + 'static,
     ) -> Self {
-        let queue = Queue { waiting: Vec::new(), task: None, is_shared: false, is_closed: false };
+        let queue =
+            Queue { waiting: Vec::new(), task: None, awaited_count: 1, is_shared: false, is_closed: false };
         let queue = Arc::new(Mutex::new(queue));
         runtime.spawn(name, Self(Arc::clone(&queue)).serve(runtime.clone(), rounds_max, round));
         Self(queue)
@@ -56,6 +62,9 @@ impl<T: Send + 'static> Batcher<T> {
             return;
         }
         queue.waiting.push(request);
+        if queue.waiting.len() < queue.awaited_count {
+            return;
+        }
         // The waker stays, so that no request depends on the thread of an earlier one.
         let Some(task) = queue.task.clone() else { return };
         let is_shared = queue.is_shared;
@@ -77,12 +86,28 @@ impl<T: Send + 'static> Batcher<T> {
             });
             let Some(batch) = batch.await else { return };
             let is_loaded = batch.len() + rounds.len() >= LOADED_COUNT;
+            let full_count = (batch.len() / 2).max(OVERLAPPING_COUNT_MIN);
             rounds.push(round(batch));
             if is_loaded {
+                let filled = poll_fn(|cx| {
+                    while let Poll::Ready(Some(())) = rounds.poll_next_unpin(cx) {}
+                    if rounds.is_empty() { Poll::Ready(()) } else { self.poll_full(cx, full_count) }
+                });
                 // Rounds that take longer go on beside the next one.
-                let _ = runtime.timeout(FILLING_TIME_MAX, rounds.by_ref().count()).await;
+                let _ = runtime.timeout(FILLING_TIME_MAX, filled).await;
             }
         }
+    }
+
+    fn poll_full(&self, cx: &Context<'_>, count: usize) -> Poll<()> {
+        let mut queue = self.0.lock();
+        if queue.waiting.len() >= count {
+            queue.task = None;
+            return Poll::Ready(());
+        }
+        queue.awaited_count = count;
+        queue.task = Some(cx.waker().clone());
+        Poll::Pending
     }
 
     fn poll_batch(&self, cx: &Context<'_>, round_count: usize) -> Poll<Option<Vec<T>>> {
@@ -91,6 +116,7 @@ impl<T: Send + 'static> Batcher<T> {
             return Poll::Ready(None);
         }
         if queue.waiting.is_empty() {
+            queue.awaited_count = 1;
             queue.task = Some(cx.waker().clone());
             return Poll::Pending;
         }
@@ -127,7 +153,8 @@ mod tests {
     use super::*;
 
     /// Adds one request at each of these times in ms, and returns the start and the size of each round.
-    fn rounds_of(arrivals: &'static [u64], round_ms: u64, rounds_max: usize) -> Vec<(u64, usize)> {
+    fn rounds_of(arrivals: &[u64], round_ms: u64, rounds_max: usize) -> Vec<(u64, usize)> {
+        let arrivals = arrivals.to_vec();
         let world = World::new(1);
         let runtime = world.observer();
         world.run(async move {
@@ -156,6 +183,12 @@ mod tests {
     fn under_load_a_batch_fills_until_the_last_round_ends_or_takes_too_long() {
         assert_eq!(rounds_of(&[0, 0, 0, 0, 1, 2], 3, 4), [(0, 4), (3, 2)]);
         assert_eq!(rounds_of(&[0, 0, 0, 0, 1, 2], 100, 4), [(0, 4), (5, 2)]);
+    }
+
+    #[test]
+    fn a_batch_of_half_the_size_overlaps_the_last_one() {
+        let arrivals = [&[0; 40][..], &[1; 19], &[2], &[3]].concat();
+        assert_eq!(rounds_of(&arrivals, 4, 4), [(0, 40), (2, 20), (6, 1)]);
     }
 
     #[test]

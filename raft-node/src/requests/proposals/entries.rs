@@ -18,6 +18,8 @@ use crate::types::{Proposal, TypeConfig};
 /// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
 /// takes none.
 const WAITING_MAX: usize = 1_024;
+/// One batch is replicated while the one before it is applied.
+const ROUNDS_MAX: usize = 2;
 
 /// Encoded entry, and the channel for its result.
 pub(super) struct Entry {
@@ -27,7 +29,9 @@ pub(super) struct Entry {
 
 pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Entry> {
     let weak = Arc::downgrade(lifecycle);
-    Batcher::start(&lifecycle.runtime, "entries", 1, move |entries| Box::pin(round(weak.clone(), entries)))
+    Batcher::start(&lifecycle.runtime, "entries", ROUNDS_MAX, move |entries| {
+        Box::pin(round(weak.clone(), entries))
+    })
 }
 
 /// Proposes an entry. Returns the channel for its result, which closes if openraft ends.

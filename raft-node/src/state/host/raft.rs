@@ -118,13 +118,10 @@ struct Batch {
 }
 
 impl Batch {
-    /// Applies the next round, and answers if readers see all of it.
+    /// Applies the next round. The caller answers, because each answer from another thread would wake a worker.
     fn apply_round<S: StateMachine>(&mut self, host: &Host<S>) -> io::Result<()> {
         let replies = host.core.apply_round(host.machine.as_ref(), &mut self.entries);
         self.replies = replies.inspect_err(|error| host.core.damage.report(error))?;
-        if !host.core.is_unsettled() {
-            self.answer();
-        }
         Ok(())
     }
 
