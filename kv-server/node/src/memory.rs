@@ -10,8 +10,10 @@ const MIB: u64 = 1 << 20;
 pub const MEMORY_MIN: u64 = 256 << 20;
 /// Memory in bytes at which a node has its default limits for messages.
 pub const MEMORY_FULL: u64 = 1 << 30;
-/// Memory in bytes at which it also has them for snapshots and for the values in its index.
-pub(crate) const MEMORY_AMPLE: u64 = 4 << 30;
+/// Memory in bytes at which it has the highest limits for snapshots and for the values in its index.
+const MEMORY_AMPLE: u64 = 16 << 30;
+/// Memory in bytes of a node whose program sets none.
+pub(crate) const MEMORY_DEFAULT: u64 = 4 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
 pub(crate) const MESSAGE_SIZE_MAX: usize = 16 << 20;
 /// Memory in bytes for the process itself, the buffers and the cache of sled, and the end of the log.

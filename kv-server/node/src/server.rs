@@ -29,7 +29,7 @@ use crate::follow::Follow;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::machine::KvMachine;
 use crate::measure::Measures;
-use crate::memory::{Buffers, MEMORY_AMPLE, MESSAGE_SIZE_MAX, Shares};
+use crate::memory::{Buffers, MEMORY_DEFAULT, MESSAGE_SIZE_MAX, Shares};
 use crate::service::admit::access::tell_changes;
 use crate::service::cluster::silence::Silence;
 use crate::service::{Running, Service, ServiceConfig, services};
@@ -89,11 +89,11 @@ impl ServerConfig {
         // Also for the other sockets of the node, which are created from this field.
         let security = security.labelled(MEMBER_LABEL);
         let mut config = Self { node, security, enable_faults: false, requests_max: 16_384, transport };
-        config.set_memory(MEMORY_AMPLE);
+        config.set_memory(MEMORY_DEFAULT);
         config
     }
 
-    /// Sets the limits for a node that may use `memory` bytes. Default: the highest limits, as with 4 GiB.
+    /// Sets the limits for a node that may use `memory` bytes. Default: those for 4 GiB.
     pub fn set_memory(&mut self, memory: u64) {
         let Buffers { writes, incoming, answers, snapshot_undo, .. } = Shares::of(memory).buffers;
         self.node.limits.proposal_bytes_max = writes as usize;

@@ -116,7 +116,7 @@ impl HostConfig {
 
     /// Returns the size in bytes after which the rows of a snapshot are synced. Until then, the store has them in memory.
     fn unsynced_size_max(&self) -> usize {
-        (self.snapshot_undo_bytes_max / 16).max(1 << 20)
+        (self.snapshot_undo_bytes_max / 16).clamp(1 << 20, 16 << 20)
     }
 }
 

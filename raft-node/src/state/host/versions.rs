@@ -257,7 +257,8 @@ impl Versions {
 
     /// Returns whether a value is kept in memory.
     fn has_room_for(&self, value: &[u8]) -> bool {
-        value.len() <= VALUE_SIZE_KEPT && self.values_size + value.len() <= self.values_size_max
+        let size_max = if self.values_size < VALUES_SIZE_AMPLE { VALUE_SIZE_KEPT } else { SMALL_VALUE_SIZE };
+        value.len() <= size_max && self.values_size + value.len() <= self.values_size_max
     }
 
     /// Counts a new version of a row, and returns whether it is a removal.
@@ -383,5 +384,8 @@ const RECENT_COUNT_MAX: usize = 4_096;
 const ROWS_FETCHED: usize = 32;
 /// Maximum size in bytes of a value that is kept in memory.
 const VALUE_SIZE_KEPT: usize = 4096;
+/// Total size in bytes beyond which only small values are kept. Each saves as many reads as a large one, for less memory.
+const VALUES_SIZE_AMPLE: usize = 128 << 20;
+const SMALL_VALUE_SIZE: usize = 512;
 /// Maximum size in bytes of a key that needs no allocation.
 const SHORT_KEY_SIZE_MAX: usize = 22;

@@ -41,13 +41,13 @@ pub(crate) struct Stored {
     pub(crate) value: Bytes,
 }
 
-/// Name of something that can be loaded. Equal names mean equal contents.
+/// Name of something that can be loaded. Equal names mean equal contents, and their order is that on the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Name {
     /// Version with its value, by the hash of its row. Key and revision would not do: a standby may use them again.
-    Version(u128),
+    Version { revision: u64, hash: u128 },
     /// The same without its value.
-    Origin(u128),
+    Origin { revision: u64, hash: u128 },
     /// Copy for a pin.
     Pinned { state: u64, segment: u32, offset: u32 },
 }
@@ -151,6 +151,8 @@ impl Loads {
     /// Loads what the last pass has lacked. Returns whether it has got any of that.
     pub(crate) async fn load_missing(&mut self) -> bool {
         let count_before = self.loaded.len();
+        // Neighbours share their pages of the store.
+        self.missing.sort_by_key(|(name, _)| *name);
         let mut jobs = Vec::new();
         for loads in &mem::take(&mut self.missing).into_iter().chunks(LOADS_PER_JOB) {
             jobs.push(Arc::clone(&self.loader).load(loads.collect()));
@@ -169,14 +171,15 @@ mod tests {
 
     #[test]
     fn the_cache_keeps_what_was_used_last_within_its_size() {
+        let name = |hash| Name::Version { revision: 1, hash };
         let value = |size| Stored { value: vec![0; size].into(), ..Stored::default() };
         let mut cache = Cache { versions: LruCache::unbounded(), size: 0, size_max: 20 * 1_000 };
         for hash in 0..30 {
-            cache.add(Name::Version(hash), value(1_000 - CACHED_OVERHEAD));
-            assert!(cache.versions.get(&Name::Version(0)).is_some());
+            cache.add(name(hash), value(1_000 - CACHED_OVERHEAD));
+            assert!(cache.versions.get(&name(0)).is_some());
         }
-        cache.add(Name::Version(99), value(2_000));
+        cache.add(name(99), value(2_000));
         assert_eq!((cache.size, cache.versions.len()), (20 * 1_000, 20));
-        assert!(![10, 99].iter().any(|hash| cache.versions.contains(&Name::Version(*hash))));
+        assert!(![10, 99].iter().any(|hash| cache.versions.contains(&name(*hash))));
     }
 }

@@ -29,7 +29,12 @@ impl<R: Deref<Target = Replica>> View<R> {
             return read(|key| tree.value(key), key, version, part);
         };
 
-        let name = if part == Part::Value { Name::Version(hash) } else { Name::Origin(hash) };
+        let revision = version.revision;
+        let name = if part == Part::Value {
+            Name::Version { revision, hash }
+        } else {
+            Name::Origin { revision, hash }
+        };
         if let Some(stored) = loads.borrow().find(name) {
             return Ok(stored);
         }
