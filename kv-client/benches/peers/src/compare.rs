@@ -17,7 +17,7 @@ use crate::contestant::{Contestant, Plan};
 use crate::life::{self, Moment, on_runtime};
 use crate::load::{self, Cell, Measurement, OWN_KEYS, Op, Times};
 use crate::programs::Programs;
-use crate::report::{self, Curve, Entry};
+use crate::report::{self, Entry};
 use crate::samples::{Event, FOREIGN_CPU_MAX, Incident, Sample, Samples};
 use kv_bench::circumstances::{commit, load_average};
 use kv_bench::processes;
@@ -25,9 +25,6 @@ use kv_bench::processes;
 /// Compares our store with others: the same loads on clusters of each, started and stopped here
 #[derive(Debug, Parser)]
 pub struct Options {
-    /// Measure only our store, over value sizes, numbers of keys, and 3 and 5 nodes.
-    #[arg(long)]
-    curves: bool,
     /// Run only these contestants.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contestant::ALL)]
     only: Vec<Contestant>,
@@ -75,7 +72,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// Returns the load of the main comparison for this operation and number of clients.
+    /// Returns the load for this operation and number of clients.
     fn cell(&self, op: Op, clients: usize) -> Cell {
         Cell { op, clients, value_size: self.value_size, keys: self.keys, nodes: NODES }
     }
@@ -87,9 +84,9 @@ impl Options {
         }
     }
 
-    fn plan(&self, contestant: Contestant, nodes: usize, folder: &Path) -> Plan {
+    fn plan(&self, contestant: Contestant, folder: &Path) -> Plan {
         let port_base = self.port + contestant as u16 * 100;
-        Plan { contestant, nodes, folder: folder.join(contestant.to_string()), port_base }
+        Plan { contestant, nodes: NODES, folder: folder.join(contestant.to_string()), port_base }
     }
 }
 
@@ -102,47 +99,32 @@ pub fn run(mut options: Options) -> Result<()> {
     allow_many_sockets()?;
     processes::end_on_signals()?;
     let folder = processes::folder(&options.folder)?;
-    if options.curves {
-        options.only = vec![Contestant::Ours];
-    }
     let entries = entries(&options);
     let present: Vec<_> =
         entries.iter().filter(|(_, server)| server.is_ok()).map(|(contestant, _)| *contestant).collect();
     let mut stage = Stage { options: &options, folder: folder.path(), samples: Samples::default() };
 
     let load_before = load_average();
-    if options.curves {
-        stage.curves()?;
-    } else {
-        for round in 0..options.rounds {
-            for turn in 0..present.len() {
-                let contestant = present[(turn + round) % present.len()];
-                let begun = Instant::now();
-                if let Err(error) = stage.play(contestant, round) {
-                    stage.incident(contestant, round, true, format!("{error:#}"));
-                }
-                eprintln!("{contestant} round {round}: {:.0} s", begun.elapsed().as_secs_f64());
+    for round in 0..options.rounds {
+        for turn in 0..present.len() {
+            let contestant = present[(turn + round) % present.len()];
+            let begun = Instant::now();
+            if let Err(error) = stage.play(contestant, round) {
+                stage.incident(contestant, round, true, format!("{error:#}"));
             }
+            eprintln!("{contestant} round {round}: {:.0} s", begun.elapsed().as_secs_f64());
         }
     }
     let samples = stage.samples;
 
     println!("Commit {}, load average {load_before} before, {} after.\n", commit(), load_average());
     report::print_entries(&entries);
-    let verdicts = if options.curves {
-        for curve in curves(&options) {
-            report::print_curve(&samples, Contestant::Ours, &curve);
-        }
-        Vec::new()
-    } else {
-        let cells: Vec<_> =
-            options.ops.iter().flat_map(|op| options.clients.iter().map(|n| options.cell(*op, *n))).collect();
-        report::print_loads(&samples, &entries, &options.ops, &cells);
-        report::print_moments(&samples, &entries);
-        let verdicts = bars::verdicts(&samples, |op, clients| options.cell(op, clients));
-        report::print_verdicts(&verdicts);
-        verdicts
-    };
+    let cells: Vec<_> =
+        options.ops.iter().flat_map(|op| options.clients.iter().map(|n| options.cell(*op, *n))).collect();
+    report::print_loads(&samples, &entries, &options.ops, &cells);
+    report::print_moments(&samples, &entries);
+    let verdicts = bars::verdicts(&samples, |op, clients| options.cell(op, clients));
+    report::print_verdicts(&verdicts);
     report::print_flaws(&samples);
     let json = json!({
         "commit": commit(),
@@ -190,7 +172,7 @@ impl Stage<'_> {
     /// Runs one contestant in one round: a new cluster, from its start to its end.
     fn play(&mut self, contestant: Contestant, round: usize) -> Result<()> {
         let options = self.options;
-        let plan = options.plan(contestant, NODES, self.folder);
+        let plan = options.plan(contestant, self.folder);
         let mut cluster = Cluster::new(plan, &options.programs)?;
         let took = life::start(&mut cluster).context("start")?;
         self.event(contestant, round, Moment::ColdStartMs, Some(took));
@@ -216,27 +198,6 @@ impl Stage<'_> {
                     let took = life::lose_leader(&mut cluster, signal).with_context(|| signal.to_string())?;
                     let moment = if signal == Signal::SIGKILL { Moment::KillMs } else { Moment::StopMs };
                     self.event(contestant, round, moment, took);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Measures our store while one parameter varies.
-    fn curves(&mut self) -> Result<()> {
-        let options = self.options;
-        for round in 0..options.rounds {
-            for curve in curves(options) {
-                for (_, cells) in curve.rows {
-                    // One cluster for each row, since all its loads use the same keys.
-                    let Some(Cell { nodes, keys, value_size, .. }) = cells.first().copied() else { continue };
-                    let plan = options.plan(Contestant::Ours, nodes, self.folder);
-                    let mut cluster = Cluster::new(plan, &options.programs)?;
-                    life::start(&mut cluster)?;
-                    self.fill(&cluster, round, keys, value_size)?;
-                    for cell in cells {
-                        self.load(&cluster, round, cell)?;
-                    }
                 }
             }
         }
@@ -307,34 +268,11 @@ impl Stage<'_> {
     }
 }
 
-/// Returns the curves: the parameter that varies, with the loads for each of its values.
-fn curves(options: &Options) -> [Curve; 3] {
-    let cells = |base: Cell, clients: [usize; 2]| -> Vec<Cell> {
-        let ops = [Op::Put, Op::Get].into_iter();
-        ops.flat_map(|op| clients.map(|clients| Cell { op, clients, ..base })).collect()
-    };
-    let base = options.cell(Op::Put, 1);
-    let sizes = [1, 64, 256, 1_024, 4_096, 16_384, 65_536, 262_144, 1_048_576].map(|value_size| {
-        // Use fewer keys for large values, to limit the amount of data.
-        let keys = 10_000.min(100_000_000 / value_size as u64);
-        (format!("{value_size} B"), cells(Cell { value_size, keys, ..base }, [1, 16]))
-    });
-    let keys = [10_000, 100_000, 1_000_000]
-        .map(|keys| (format!("{keys} keys"), cells(Cell { keys, ..base }, [16, 64])));
-    let nodes =
-        [3, 5].map(|nodes| (format!("{nodes} nodes"), cells(Cell { nodes, keys: 10_000, ..base }, [1, 64])));
-    [
-        Curve { title: "sizes of values", rows: sizes.into() },
-        Curve { title: "numbers of keys", rows: keys.into() },
-        Curve { title: "numbers of nodes", rows: nodes.into() },
-    ]
-}
-
 /// Raises the limit on open sockets, since each client has one.
 fn allow_many_sockets() -> Result<()> {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?)
 }
 
-/// Number of nodes per cluster in the main comparison.
+/// Number of nodes per cluster.
 const NODES: usize = 3;

@@ -6,14 +6,6 @@ use crate::life::Moment;
 use crate::load::{Cell, Op};
 use crate::samples::{FOREIGN_CPU_MAX, Figure, Measure, Sample, Samples};
 
-/// Loads for different values of one parameter.
-pub struct Curve {
-    /// Name of the parameter.
-    pub title: &'static str,
-    /// Values of the parameter, each with its loads.
-    pub rows: Vec<(String, Vec<Cell>)>,
-}
-
 /// Contestant with the version of its server, or the reason why it is missing.
 pub type Entry = (Contestant, Result<String, String>);
 
@@ -96,32 +88,6 @@ pub fn print_moments(samples: &Samples, entries: &[Entry]) {
             }
         });
         println!("| {contestant} | {} |", values.collect::<Vec<_>>().join(" | "));
-    }
-}
-
-/// Prints one contestant for different values of one parameter.
-pub fn print_curve(samples: &Samples, contestant: Contestant, Curve { title, rows }: &Curve) {
-    println!("\n**{title}**, {contestant}, per second (MiB/s; p50 / p99 ms; CPU of all nodes, us; MB):\n");
-    let cells = rows.first().map(|(_, cells)| cells.as_slice()).unwrap_or_default();
-    print_headings(&cells.iter().map(heading).collect::<Vec<_>>());
-    for (name, cells) in rows {
-        let values = cells.iter().map(|cell| {
-            let figure = |measure| samples.median(contestant, *cell, measure);
-            let value = |measure| figure(measure).map(|figure| rounded(figure.value));
-            let text = || {
-                Some(format!(
-                    "{} ({}; {} / {}; {}; {})",
-                    marked(figure(Measure::OpsPerSecond)?),
-                    value(Measure::MibPerSecond)?,
-                    value(Measure::P50Ms)?,
-                    value(Measure::P99Ms)?,
-                    value(Measure::NodesCpuUs)?,
-                    value(Measure::ResidentMb)?
-                ))
-            };
-            text().unwrap_or_else(|| "-".to_owned())
-        });
-        println!("| {name} | {} |", values.collect::<Vec<_>>().join(" | "));
     }
 }
 

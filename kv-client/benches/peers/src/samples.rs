@@ -57,11 +57,10 @@ pub enum Measure {
     ClientCpuUs,
     WrittenBytes,
     ResidentMb,
-    MibPerSecond,
 }
 
 impl Measure {
-    fn of(self, cell: &Cell, measurement: &Measurement) -> f64 {
+    fn of(self, measurement: &Measurement) -> f64 {
         match self {
             Self::OpsPerSecond => measurement.ops_per_s,
             Self::P50Ms => measurement.p50_us as f64 / 1e3,
@@ -70,7 +69,6 @@ impl Measure {
             Self::ClientCpuUs => measurement.client_cpu_us,
             Self::WrittenBytes => measurement.written_bytes,
             Self::ResidentMb => measurement.resident_mb,
-            Self::MibPerSecond => measurement.ops_per_s * cell.value_size as f64 / 1_048_576.0,
         }
     }
 }
@@ -96,15 +94,15 @@ impl Samples {
     /// Returns the median over the undisturbed rounds, or over all rounds if there is none.
     pub fn median(&self, contestant: Contestant, cell: Cell, measure: Measure) -> Option<Figure> {
         let rounds = self.rounds(contestant, cell);
-        figure(rounds.map(|sample| (measure.of(&cell, &sample.measurement), sample.is_clean())))
+        figure(rounds.map(|sample| (measure.of(&sample.measurement), sample.is_clean())))
     }
 
     /// Returns the median of the ratios within each round, since a disturbance affects both sides of a ratio.
     pub fn ratio(&self, one: Contestant, other: Contestant, cell: Cell, measure: Measure) -> Option<Figure> {
         figure(self.rounds(one, cell).filter_map(|sample| {
             let of_other = self.rounds(other, cell).find(|other| other.round == sample.round)?;
-            let divisor = measure.of(&cell, &of_other.measurement);
-            let ratio = measure.of(&cell, &sample.measurement) / divisor;
+            let divisor = measure.of(&of_other.measurement);
+            let ratio = measure.of(&sample.measurement) / divisor;
             (divisor > 0.0).then(|| (ratio, sample.is_clean() && of_other.is_clean()))
         }))
     }
