@@ -193,7 +193,7 @@ pub(crate) fn hide_panics_of_sled() {
 }
 
 /// Advice for damage that no start has met yet.
-const RESTART: &str = "  The next start checks all data, and repairs what it can. If it fails too:";
+const RESTART: &str = "  The next start checks all data, and repairs what it can. The rest applies only if that start fails too.";
 /// Advice for damaged values.
 const SALVAGE: &str = "  If this is the last copy, `kv-server recover --salvage` saves the intact keys.";
 /// Advice for a damaged data folder.
