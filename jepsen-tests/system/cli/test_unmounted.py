@@ -1,7 +1,9 @@
 """A volume that is not mounted looks like an empty folder. That is no order to serve old or empty data."""
 
+from functools import partial
+
 import pytest
-from rig import Cluster, Rig, flags
+from rig import Cluster, Rig, eventually, flags
 
 pytestmark = pytest.mark.gate
 
@@ -14,7 +16,7 @@ def refuses(cluster: Cluster, cause: str, *nodes: int) -> None:
         assert cause in process.output()
 
 
-def test_an_unmounted_survivor_does_not_bring_the_old_cluster_back(rig: Rig, cluster: Cluster) -> None:
+def recover_node_2(rig: Rig, cluster: Cluster) -> None:
     cluster.kv("put", "key", "old")
     cluster.stop()
     cluster.data(2).rename(rig.folder / "survivor")
@@ -22,6 +24,10 @@ def test_an_unmounted_survivor_does_not_bring_the_old_cluster_back(rig: Rig, clu
     rig.run(rig.kv_server, "recover", "survivor", *identity)
     cluster.start(2)
     cluster.kv("put", "key", "new")
+
+
+def test_an_unmounted_survivor_does_not_bring_the_old_cluster_back(rig: Rig, cluster: Cluster) -> None:
+    recover_node_2(rig, cluster)
     for node in (1, 3):
         refuses(cluster, "a restore has replaced", node)
 
@@ -29,6 +35,38 @@ def test_an_unmounted_survivor_does_not_bring_the_old_cluster_back(rig: Rig, clu
     cluster.start(2)
     cluster.processes[2].wait_for_output("no cluster yet")
     refuses(cluster, "check that its volume is mounted", 1, 3)
+
+
+def test_nodes_that_wait_to_be_added_bootstrap_no_cluster_with_an_unmounted_survivor(rig: Rig, cluster: Cluster) -> None:
+    recover_node_2(rig, cluster)
+    rig.run(rig.kv_server, "set-aside", cluster.data(1))
+    cluster.wipe(3)
+    cluster.start(1, 3)
+    for node in (1, 3):
+        cluster.processes[node].wait_for_output("member add")
+
+    cluster.kill()
+    cluster.wipe(2)
+    cluster.start()
+    cluster.processes[1].wait_for_output("node 3 at .* is empty, but has met cluster")
+
+
+def test_a_blank_cluster_gives_way_when_the_survivor_has_its_volume_again(rig: Rig, cluster: Cluster) -> None:
+    recover_node_2(rig, cluster)
+    cluster.stop(2)
+    cluster.data(2).rename(rig.folder / "volume")
+    cluster.wipe(1, 3)
+    cluster.up()
+
+    cluster.wipe(2)
+    (rig.folder / "volume").replace(cluster.data(2))
+    cluster.start(2)
+    for node in cluster.ids:
+        eventually(f"node {node} has the key", partial(has_new_value, cluster, node))
+
+
+def has_new_value(cluster: Cluster, node: int) -> bool:
+    return cluster.kv("get", "key", f"--endpoints={cluster.addresses[node]}").stdout.strip() == "new"
 
 
 def test_a_node_that_knows_of_its_loss_bootstraps_only_on_an_order(rig: Rig, cluster: Cluster) -> None:
@@ -39,7 +77,7 @@ def test_a_node_that_knows_of_its_loss_bootstraps_only_on_an_order(rig: Rig, clu
     cluster.kill()
     cluster.wipe(1, 2)
     cluster.start()
-    cluster.processes[1].wait_for_output("node 3 at .* is empty, but had data in cluster")
+    cluster.processes[1].wait_for_output("node 3 at .* is empty, but has met cluster")
 
     cluster.stop(3)
     rig.run(rig.kv_server, "set-aside", cluster.data(3))

@@ -16,7 +16,7 @@
 //! | folder | what the node hears | decision |
 //! | --- | --- | --- |
 //! | empty | a listed node has a cluster, or a cluster claims it | join |
-//! | | all listed nodes are empty, with the same list and token, and none knows that it has lost data | the lowest id founds |
+//! | | all listed nodes are empty, with the same list and token, and none has met a cluster with data, or all have set data aside | the lowest id founds |
 //! | restored | a cluster with a quorum that began with the same state | leave, and join it |
 //! | | an upstart | treat it as an empty node, or wait if it may have more writes |
 //! | | any other cluster with a quorum | refuse, and from then on need the word of all members |

@@ -77,7 +77,7 @@ pub(crate) struct NodeInfo {
     /// The node's folder holds data that was set aside.
     #[serde(rename = "u", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_set_aside: bool,
-    /// Cluster in which this empty node once had data.
+    /// Cluster with data that this empty node has met.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) lost_cluster: Option<u128>,
     #[serde(rename = "y")]

@@ -158,10 +158,9 @@ impl Lifecycle {
         }
     }
 
-    /// Returns the loss that a cluster has told this node of, unless the data was set aside.
+    /// Returns the record that this node must keep of the cluster that it has met.
     fn loss_of(&self, join: &Join) -> Option<Loss> {
-        let is_unexplained = join.lost.is_some() && !self.settings.has_set_aside;
-        is_unexplained.then(|| Loss { cluster: join.home.cluster, token: self.settings.token.clone() })
+        join.is_remembered.then(|| Loss { cluster: join.home.cluster, token: self.settings.token.clone() })
     }
 
     fn resume(self: &Arc<Self>) {

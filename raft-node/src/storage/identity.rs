@@ -55,7 +55,7 @@ pub(crate) struct Identity {
     pub(crate) loss: Option<Loss>,
 }
 
-/// What an empty node has learned from a cluster: that it had data there. Its volume may only be unmounted, so it founds no cluster.
+/// Cluster with data that an empty node has met. If its members turn up empty, their volumes may only be unmounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Loss {
     pub(crate) cluster: u128,

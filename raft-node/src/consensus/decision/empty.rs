@@ -66,8 +66,11 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
     let lost = known.filter(|known| known.incarnation != facts.own.name.incarnation);
     let member_info =
         peer.info.membership.iter().find(|member_info| Some(member_info.name) == lost && !peer.is_terse);
+    // A blank cluster may be the one that is being founded with this node.
+    let awaits_adding = known.is_none() && peer.expects(facts.own.place()) && !peer.is_blank();
     Join {
         home,
+        is_remembered: lost.is_some() || awaits_adding,
         lost_member: member_info.map(|member_info| member_info.member),
         lost: lost.map(|known| known.id),
         serves: facts.serves(peer),
@@ -78,9 +81,14 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
 fn found(facts: &Facts<'_>) -> Decision {
     let mut incarnations = Vec::new();
     let mut absent = Vec::new();
-    for (number, address) in facts.members {
-        let founder = if *number == facts.own.number { Some(&facts.own) } else { facts.peer_at(address) };
-        match founder.ok_or(Obstacle::Silent).and_then(|it| check_founder(&facts.own, *number, it)) {
+    let founder_at = |(number, address): &(u64, String)| {
+        if *number == facts.own.number { Some(&facts.own) } else { facts.peer_at(address) }
+    };
+    // An empty folder alone is no order: its volume may not be mounted.
+    let is_given_up = facts.members.iter().all(|it| founder_at(it).is_some_and(|it| it.info.has_set_aside));
+    for listed @ (number, address) in facts.members {
+        let founder = founder_at(listed).ok_or(Obstacle::Silent);
+        match founder.and_then(|it| check_founder(&facts.own, *number, it, is_given_up)) {
             Ok(incarnation) => incarnations.push(incarnation),
             Err(obstacle) => absent.push(Absent { number: *number, address: address.clone(), obstacle }),
         }
@@ -98,8 +106,9 @@ fn found(facts: &Facts<'_>) -> Decision {
     Decision::Found(incarnations)
 }
 
-/// Returns the incarnation of `other`, if it can be the founder with this number.
-fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obstacle> {
+/// Returns the incarnation of `other`, if it can be the founder with this number. `is_given_up` means that all founders have
+/// set data aside.
+fn check_founder(own: &Report, number: u64, other: &Report, is_given_up: bool) -> Result<u128, Obstacle> {
     if other.lacks_token(own.info.token.as_ref()) || !other.is_terse && other.info.token != own.info.token {
         return Err(Obstacle::Token);
     }
@@ -109,7 +118,7 @@ fn check_founder(own: &Report, number: u64, other: &Report) -> Result<u128, Obst
     if other.info.is_restoring {
         return Err(Obstacle::AwaitsRestore);
     }
-    if let Some(cluster) = other.info.lost_cluster {
+    if let Some(cluster) = other.info.lost_cluster.filter(|_| !is_given_up) {
         return Err(Obstacle::Lost(cluster));
     }
     if other.number != number {

@@ -159,6 +159,34 @@ fn a_founder_that_does_not_fit_is_named() {
 }
 
 #[test]
+fn an_empty_node_remembers_a_cluster_that_it_belongs_to() {
+    let is_remembered = |peer: Report| match decision(&empty(2, ALL), &[peer]) {
+        Decision::Join(join) => join.is_remembered,
+        other => panic!("{other:?}"),
+    };
+    assert!(is_remembered(old(1)));
+    assert!(is_remembered(just_restored(1, 10).growing()));
+    assert!(!is_remembered(empty(1, &[1]).of(NEW, &[1])), "a stranger at a listed address");
+    assert!(!is_remembered(empty(1, ALL).of(NEW, &[]).with(|info| info.has_writes = false)), "a founder");
+}
+
+#[test]
+fn a_remembered_cluster_is_given_up_only_if_all_founders_have_set_data_aside() {
+    let emptied = |number| empty(number, &[1, 2]).with(|info| info.has_set_aside = true);
+    let witness = [emptied(2).with(|info| info.lost_cluster = Some(OLD))];
+    assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &witness)), [(2, Obstacle::Lost(OLD))]);
+    assert_eq!(decision(&emptied(1), &witness), Decision::Found(vec![1, 2]));
+}
+
+#[test]
+fn a_blank_cluster_gives_way_to_a_recovered_member_that_returns() {
+    let recovered = just_restored(1, 10).growing();
+    let blank = [2, 3].map(|number| empty(number, ALL).of(NEW, ALL).with(|info| info.has_writes = false));
+    assert_eq!(decision_with(&recovered, &blank, |facts| facts.raft = None), Decision::Resume);
+    assert!(!leaves_with_writes(decision(&blank[0], &[recovered, blank[1].clone()])));
+}
+
+#[test]
 fn a_single_node_listens_first_and_a_joining_one_never_founds() {
     let own = empty(1, &[1]);
     assert_eq!(decision(&own, &[]), Decision::Found(vec![1]));

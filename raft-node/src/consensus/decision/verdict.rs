@@ -62,6 +62,8 @@ pub struct Join {
     pub lost: Option<u64>,
     /// Id of that node's member, if the cluster has told it.
     pub lost_member: Option<u64>,
+    /// The node records the cluster, so that it founds no empty one in its place.
+    pub is_remembered: bool,
     /// The cluster has a quorum, so it can change its members.
     pub serves: bool,
     /// The node takes its place without an operator.
@@ -134,7 +136,7 @@ pub enum Obstacle {
     Token,
     /// It has the data of this cluster.
     Data(u128),
-    /// It is empty, and this cluster has told it that it had data.
+    /// It is empty, and remembers this cluster, which had data.
     Lost(u128),
     /// It is empty, and expects a restored member.
     AwaitsRestore,
@@ -233,7 +235,7 @@ impl fmt::Display for Absent {
             Obstacle::List(list) => write!(f, "has another list of members: {list:?}"),
             Obstacle::Token => f.write_str("has another cluster token"),
             Obstacle::Data(cluster) => write!(f, "still has the data of cluster {cluster:032x}"),
-            Obstacle::Lost(cluster) => write!(f, "is empty, but had data in cluster {cluster:032x}"),
+            Obstacle::Lost(cluster) => write!(f, "is empty, but has met cluster {cluster:032x} with data"),
             Obstacle::AwaitsRestore => f.write_str("expects the data of a restore"),
             Obstacle::Empty => f.write_str("has no data of etcd"),
         }

@@ -222,8 +222,8 @@ fn remedies(absent: &[Absent]) -> String {
              the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
         Obstacle::Lost(_) => {
-            "Mount the members' volumes, or restore a backup. To start empty instead, stop each member that had data, run \
-             `kv-server set-aside DIR`, and start it"
+            "Mount the members' volumes, or restore a backup. To start empty instead, stop each member that has met that \
+             cluster, run `kv-server set-aside DIR`, and start it"
         }
         Obstacle::AwaitsRestore => {
             "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` or `recover` there, and \
