@@ -62,6 +62,15 @@ pub enum Timing {
     Even,
 }
 
+/// Returns the number of waves in a measurement.
+pub fn wave_count(request: Request, caller_count: u32) -> u32 {
+    let wave_count_max = match request {
+        Request::Get => GET_COUNT_MAX,
+        Request::Put => PUT_COUNT_MAX,
+    };
+    (REQUEST_COUNT / caller_count).min(wave_count_max)
+}
+
 /// Callers that send their requests in waves: all at once, when all have their last answers.
 pub struct Callers {
     request: Request,
@@ -91,11 +100,7 @@ impl Callers {
     /// Sends the requests of a measurement, and returns their number.
     pub async fn run(&mut self, timing: Timing) -> Result<f64> {
         let caller_count = u32::try_from(self.callers.len())?;
-        let wave_count_max = match self.request {
-            Request::Get => GET_COUNT_MAX,
-            Request::Put => PUT_COUNT_MAX,
-        };
-        let wave_count = (REQUEST_COUNT / caller_count).min(wave_count_max);
+        let wave_count = wave_count(self.request, caller_count);
         let mut ticks = interval(EVEN_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for _ in 0..wave_count {

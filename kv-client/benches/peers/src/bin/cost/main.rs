@@ -1,8 +1,9 @@
-//! Counts what one request costs the nodes. Unlike rates, these counts repeat closely enough to show a small change.
+//! Counts what one request costs the nodes and the client. Unlike rates, these counts repeat closely enough to show a small change.
 //!
 //! README.md describes the method.
 
 mod callgrind;
+mod client;
 mod doors;
 mod floor;
 mod nodes;
@@ -59,6 +60,12 @@ struct Options {
     /// Be the server of the floor at this address.
     #[arg(long, hide = true)]
     serve_floor: Option<String>,
+    /// Be the client of the node at this address.
+    #[arg(long, hide = true)]
+    call: Option<String>,
+    /// End that client after its warm-up.
+    #[arg(long, hide = true)]
+    only_warm_up: bool,
 }
 
 impl Options {
@@ -71,6 +78,7 @@ impl Options {
                 Receiver::Floor => (door, request) == (Door::Grpc, Request::Get),
                 // Our client moves to the leader.
                 Receiver::Follower => door != Door::Udp,
+                Receiver::Client => door == Door::Udp,
                 Receiver::Single | Receiver::Leader => true,
             };
             if is_possible {
@@ -89,6 +97,10 @@ fn main() -> Result<()> {
     let options = Options::parse();
     // The processes die with the thread that started them, which must be this one.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    if let Some(address) = options.call.clone() {
+        let load = options.loads(Receiver::Client, Door::Udp)[0];
+        return runtime.block_on(client::call(address, load, options.only_warm_up));
+    }
     match &options.serve_floor {
         Some(address) => runtime.block_on(floor::serve(address)),
         None => runtime.block_on(measure(options)),
@@ -108,13 +120,7 @@ async fn measure(options: Options) -> Result<()> {
             if loads.is_empty() {
                 continue;
             }
-            let wake_ups =
-                count_wake_ups(options.start(receiver, Tool::None, folder.path())?, &loads).await?;
-            let nodes = options.start(receiver, Tool::Callgrind, folder.path())?;
-            let work = count_work(nodes, &loads, options.profiles.as_deref()).await?;
-
-            for ((load, work), wake_ups) in loads.into_iter().zip(work).zip(wake_ups) {
-                let cost = Cost { load, work, wake_ups };
+            for cost in count(&options, receiver, loads, folder.path()).await? {
                 println!("{cost}");
                 complaints.extend(record.as_ref().and_then(|record| cost.check(record).err()));
             }
@@ -122,6 +128,24 @@ async fn measure(options: Options) -> Result<()> {
     }
     ensure!(complaints.is_empty(), "{}", complaints.join("\n"));
     Ok(())
+}
+
+/// Returns the costs of the loads of one cluster.
+async fn count(options: &Options, receiver: Receiver, loads: Vec<Load>, folder: &Path) -> Result<Vec<Cost>> {
+    let kept = options.profiles.as_deref();
+    let nodes = options.start(receiver, Tool::None, folder)?;
+    if receiver == Receiver::Client {
+        let mut costs = Vec::new();
+        for load in loads {
+            costs.push(client::count(&nodes, load, folder, kept).await?);
+        }
+        return Ok(costs);
+    }
+
+    let wake_ups = count_wake_ups(nodes, &loads).await?;
+    let work = count_work(options.start(receiver, Tool::Callgrind, folder)?, &loads, kept).await?;
+    let rows = loads.into_iter().zip(work).zip(wake_ups);
+    Ok(rows.map(|((load, work), wake_ups)| Cost { load, work, wake_ups }).collect())
 }
 
 /// Returns the wake-ups per request of each load. valgrind runs one thread at a time, so these nodes run without it.

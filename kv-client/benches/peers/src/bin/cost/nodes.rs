@@ -27,6 +27,8 @@ pub enum Receiver {
     Leader,
     /// One of its followers.
     Follower,
+    /// As `single`, but the work of the native client is counted.
+    Client,
 }
 
 /// Program under which the nodes run.
@@ -47,7 +49,8 @@ pub struct Nodes {
 impl Nodes {
     /// Starts empty nodes below `parent`.
     pub fn start(receiver: Receiver, tool: Tool, server: &Path, parent: &Path, port: u16) -> Result<Self> {
-        let count = if matches!(receiver, Receiver::Floor | Receiver::Single) { 1 } else { NODE_COUNT_MAX };
+        let count =
+            if matches!(receiver, Receiver::Leader | Receiver::Follower) { NODE_COUNT_MAX } else { 1 };
         let address = |offset: u16| format!("127.0.0.1:{}", port + offset);
         let members: Vec<_> = (0..count).map(|id| format!("{id}={}", address(id))).collect();
         let program = match receiver {

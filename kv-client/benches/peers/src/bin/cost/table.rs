@@ -27,7 +27,7 @@ impl Load {
     }
 }
 
-/// Cost of one request to all nodes together.
+/// Cost of one request to all nodes together, or to the client.
 pub struct Cost {
     pub load: Load,
     pub work: Work,
