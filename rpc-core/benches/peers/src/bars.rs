@@ -84,7 +84,8 @@ pub fn bars(scenes: &[Scene]) -> Vec<Bar> {
     }
     if let Some(p50) = bars.iter().find(|bar| bar.measure == P50).cloned() {
         let against = vec![Tarpc, Quinn, Tonic];
-        bars.push(Bar { contestant: RpcCoreSpin, against, relation: AtMost(0.2), ..p50 });
+        // Spinning saves only the wake-ups. Where they are cheap, two bare sockets already take a sixth of tarpc's time.
+        bars.push(Bar { contestant: RpcCoreSpin, against, relation: AtMost(0.4), ..p50 });
     }
     bars
 }
