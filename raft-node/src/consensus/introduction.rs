@@ -79,7 +79,7 @@ pub(crate) struct NodeInfo {
     pub(crate) has_set_aside: bool,
     /// Cluster with data that this empty node has met.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) lost_cluster: Option<u128>,
+    pub(crate) known_cluster: Option<u128>,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

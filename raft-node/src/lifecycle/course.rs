@@ -16,7 +16,7 @@ use crate::consensus::decision::{decide, successor};
 use crate::observe::status::{Phase, StopReason};
 use crate::outcome::Age;
 use crate::storage::ancestry::Ancestry;
-use crate::storage::identity::{Departure, Loss, Transit};
+use crate::storage::identity::{Departure, KnownCluster, Transit};
 use crate::types::Member;
 
 impl Lifecycle {
@@ -121,9 +121,9 @@ impl Lifecycle {
     pub(crate) fn has_recorded(&self, decision: &Decision) -> bool {
         match decision {
             Decision::Wait(Wait::Upstart { .. }) => self.lock().identity.is_upstart,
-            Decision::Join(join) => {
-                self.loss_of(join).is_none_or(|loss| self.lock().identity.loss == Some(loss))
-            }
+            Decision::Join(join) => self
+                .known_cluster_of(join)
+                .is_none_or(|known| self.lock().identity.known_cluster == Some(known)),
             _ => true,
         }
     }
@@ -150,8 +150,8 @@ impl Lifecycle {
 
     fn join(self: &Arc<Self>, join: Join) {
         self.set_phase(join.lost.map_or(Phase::Joining, |id| Phase::Replaced { id }));
-        if let Some(loss) = self.loss_of(&join) {
-            self.amend_identity(|identity| identity.loss = Some(loss));
+        if let Some(known) = self.known_cluster_of(&join) {
+            self.amend_identity(|identity| identity.known_cluster = Some(known));
         }
         if join.is_rejoin {
             self.amend_identity(|identity| identity.transit = Some(Transit::Rejoining(join.home)));
@@ -159,8 +159,9 @@ impl Lifecycle {
     }
 
     /// Returns the record that this node must keep of the cluster that it has met.
-    fn loss_of(&self, join: &Join) -> Option<Loss> {
-        join.is_remembered.then(|| Loss { cluster: join.home.cluster, token: self.settings.token.clone() })
+    fn known_cluster_of(&self, join: &Join) -> Option<KnownCluster> {
+        join.is_remembered
+            .then(|| KnownCluster { cluster: join.home.cluster, token: self.settings.token.clone() })
     }
 
     fn resume(self: &Arc<Self>) {

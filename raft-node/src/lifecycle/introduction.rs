@@ -67,10 +67,10 @@ impl Lifecycle {
         };
         // A folder that has given way must not make another one do the same.
         let has_departed = self.is_leaving();
-        let loss = identity
-            .loss
+        let known = identity
+            .known_cluster
             .as_ref()
-            .filter(|loss| identity.cluster.is_none() && loss.token == self.settings.token);
+            .filter(|known| identity.cluster.is_none() && known.token == self.settings.token);
         NodeInfo {
             process: self.process,
             token: self.settings.token.clone(),
@@ -80,7 +80,7 @@ impl Lifecycle {
             is_old_copy: !self.contacts.is_whole(),
             compares_histories: true,
             has_set_aside: self.settings.has_set_aside,
-            lost_cluster: loss.map(|loss| loss.cluster),
+            known_cluster: known.map(|known| known.cluster),
             ancestry: identity.ancestry.clone(),
             membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
             membership_since: LogPosition::from(*head.membership.log_id()),

@@ -51,13 +51,13 @@ pub(crate) struct Identity {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_upstart: bool,
     /// It counts only while the node has no cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) loss: Option<Loss>,
+    #[serde(rename = "loss", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) known_cluster: Option<KnownCluster>,
 }
 
 /// Cluster with data that an empty node has met. If its members turn up empty, their volumes may only be unmounted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Loss {
+pub(crate) struct KnownCluster {
     pub(crate) cluster: u128,
     /// Cluster token in the settings at that time. Another one is an order to begin anew.
     pub(crate) token: Option<String>,
@@ -140,7 +140,7 @@ impl Identity {
             rival: None,
             successor: None,
             is_upstart: false,
-            loss: None,
+            known_cluster: None,
         }
     }
 
@@ -274,7 +274,7 @@ mod tests {
             rival: None,
             successor: None,
             is_upstart: false,
-            loss: None,
+            known_cluster: None,
         }
     }
 }

@@ -103,7 +103,7 @@ async fn follow(site: &mut Site, number: u64, best: u64, advice: Advice) -> Resu
             restore(site, number).await?;
         }
         Advice::StartFounders(absent) => {
-            for lost in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::Lost(_))) {
+            for lost in absent.iter().filter(|it| matches!(it.obstacle, Obstacle::KnowsCluster(_))) {
                 let machine = site.numbers().find(|it| layout::name(*it) == lost.address);
                 site.change_folder(Act::SetAside, machine.ok_or("the advice names no machine")?).await?;
             }

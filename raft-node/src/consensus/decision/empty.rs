@@ -118,8 +118,8 @@ fn check_founder(own: &Report, number: u64, other: &Report, is_given_up: bool) -
     if other.info.is_restoring {
         return Err(Obstacle::AwaitsRestore);
     }
-    if let Some(cluster) = other.info.lost_cluster.filter(|_| !is_given_up) {
-        return Err(Obstacle::Lost(cluster));
+    if let Some(cluster) = other.info.known_cluster.filter(|_| !is_given_up) {
+        return Err(Obstacle::KnowsCluster(cluster));
     }
     if other.number != number {
         return Err(Obstacle::Number(other.number));

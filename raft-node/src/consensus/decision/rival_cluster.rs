@@ -20,8 +20,8 @@ pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
     let Some(importer) = restored.predecessor() else {
         // A restore may be a mistake, so it stops no cluster that has writes.
         let is_expected = restored.source().is_some() && restored.expects(node.place());
-        // Empty members found a cluster with the restored one if its volume is missing before they are added. Version 0.1.3
-        // keeps such a cluster.
+        // Empty members bootstrap a cluster with the restored one if its volume is missing before they are added.
+        // Version 0.1.3 keeps such a cluster.
         let do_both_compare = node.info.compares_histories && restored.info.compares_histories;
         let has_displaced = restored.info.is_growing && do_both_compare;
         return is_expected && node.is_blank() && (node.is_sole_voter() || has_displaced);

@@ -152,7 +152,7 @@ fn a_founder_that_does_not_fit_is_named() {
         (empty(2, ALL), Obstacle::List(ALL.to_vec())),
         (empty(2, &[1, 2]).with(|info| info.token = Some("blue".to_owned())), Obstacle::Token),
         (empty(2, &[1, 2]).with(|info| info.is_restoring = true), Obstacle::AwaitsRestore),
-        (empty(2, &[1, 2]).with(|info| info.lost_cluster = Some(OLD)), Obstacle::Lost(OLD)),
+        (empty(2, &[1, 2]).with(|info| info.known_cluster = Some(OLD)), Obstacle::KnowsCluster(OLD)),
     ] {
         assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &[other])), [(2, obstacle)]);
     }
@@ -173,8 +173,8 @@ fn an_empty_node_remembers_a_cluster_that_it_belongs_to() {
 #[test]
 fn a_remembered_cluster_is_given_up_only_if_all_founders_have_set_data_aside() {
     let emptied = |number| empty(number, &[1, 2]).with(|info| info.has_set_aside = true);
-    let witness = [emptied(2).with(|info| info.lost_cluster = Some(OLD))];
-    assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &witness)), [(2, Obstacle::Lost(OLD))]);
+    let witness = [emptied(2).with(|info| info.known_cluster = Some(OLD))];
+    assert_eq!(obstacles(decision(&empty(1, &[1, 2]), &witness)), [(2, Obstacle::KnowsCluster(OLD))]);
     assert_eq!(decision(&emptied(1), &witness), Decision::Found(vec![1, 2]));
 }
 

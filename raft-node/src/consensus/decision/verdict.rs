@@ -137,7 +137,7 @@ pub enum Obstacle {
     /// It has the data of this cluster.
     Data(u128),
     /// It is empty, and remembers this cluster, which had data.
-    Lost(u128),
+    KnowsCluster(u128),
     /// It is empty, and expects a restored member.
     AwaitsRestore,
     /// It has lost etcd's data, as too many others have.
@@ -235,7 +235,9 @@ impl fmt::Display for Absent {
             Obstacle::List(list) => write!(f, "has another list of members: {list:?}"),
             Obstacle::Token => f.write_str("has another cluster token"),
             Obstacle::Data(cluster) => write!(f, "still has the data of cluster {cluster:032x}"),
-            Obstacle::Lost(cluster) => write!(f, "is empty, but has met cluster {cluster:032x} with data"),
+            Obstacle::KnowsCluster(cluster) => {
+                write!(f, "is empty, but has met cluster {cluster:032x} with data")
+            }
             Obstacle::AwaitsRestore => f.write_str("expects the data of a restore"),
             Obstacle::Empty => f.write_str("has no data of etcd"),
         }

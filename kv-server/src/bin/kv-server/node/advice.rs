@@ -221,7 +221,7 @@ fn remedies(absent: &[Absent]) -> String {
             "Check that each member has the right volume, and choose one side. On each member of the other side, stop \
              the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
-        Obstacle::Lost(_) => {
+        Obstacle::KnowsCluster(_) => {
             "Mount the members' volumes, or restore a backup. To start empty instead, stop each member that has met that \
              cluster, run `kv-server set-aside DIR`, and start it"
         }
