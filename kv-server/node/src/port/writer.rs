@@ -236,7 +236,7 @@ impl Named for Write<'_> {
                 let now = runtime.boot_time();
                 // Other writes may have taken the space since the check. The next attempt makes more.
                 let (session, sequence) =
-                    sessions.reserve(now, runtime.random_u64()).map_err(|_| KvError::RecordsFull)?;
+                    sessions.reserve(now, runtime.nonce()).map_err(|_| KvError::RecordsFull)?;
                 sessions.token(session, sequence, now, runtime.wall_ms())
             }
         };
