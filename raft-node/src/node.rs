@@ -122,7 +122,6 @@ impl<S: StateMachine> Boot<S> {
         )
         .await?;
         let lifecycle = Arc::new(Lifecycle::new(runtime, config, settings, disk, storage));
-        lifecycle.host.set_few_processors(lifecycle.settings.has_few_processors);
         let watched = Arc::downgrade(&lifecycle);
         panics.report_to(move |what| {
             if let Some(lifecycle) = watched.upgrade() {

@@ -632,11 +632,6 @@ impl<S: StateMachine> Host<S> {
         self.core.replica().head.registry.of_node(node).map_or(node, |member| member.id)
     }
 
-    /// Lets the thread of consensus apply larger rounds, if the node has few processors.
-    pub(crate) fn set_few_processors(&self, has_few: bool) {
-        self.core.has_few_processors.store(has_few, Ordering::Relaxed);
-    }
-
     /// Records the time of each round of entries from now on.
     pub(crate) fn time_rounds(&self, timings: Arc<Timings>) {
         // Only the first call has an effect.

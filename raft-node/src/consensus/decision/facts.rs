@@ -36,8 +36,6 @@ pub struct StartupSettings {
     pub needs_majority: bool,
     /// Limits that apply from the moment at which the state is opened.
     pub memory: MemoryLimits,
-    /// The node has too few processors for all of its busy threads to run at once.
-    pub has_few_processors: bool,
 }
 
 /// All that a node knows at one moment.

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -43,8 +43,6 @@ const UNSAVED_COUNT_MAX: usize = 1_024;
 /// Maximum number of entries in a round on the thread of consensus, and the size of their commands in bytes.
 const QUICK_COUNT_MAX: usize = 8;
 const QUICK_SIZE_MAX: usize = 8 * 1024;
-/// Factor for both on a node with few processors. There, another thread would mostly take turns with that of consensus.
-const FEW_PROCESSORS_FACTOR: usize = 8;
 /// Number of rows of a bulk removal that one step settles.
 const SETTLED_PER_STEP: usize = 256;
 /// Maximum number of changes of a round that are compared with the waiting watches. More wake all of them.
@@ -64,7 +62,6 @@ pub(super) struct Core {
     replica: StateLock,
     /// Thread for large rounds and for saves.
     pub(super) applier: ThreadPool,
-    pub(super) has_few_processors: AtomicBool,
     /// Locked while that thread has a round.
     pub(super) large_round: tokio::sync::Mutex<()>,
     /// Hashes of recent states.
@@ -104,7 +101,6 @@ impl Core {
             disk,
             damage,
             applier: ThreadPool::new(runtime.clone(), "apply", 1),
-            has_few_processors: AtomicBool::new(false),
             large_round: tokio::sync::Mutex::new(()),
             loader: Arc::new(Loader::new(runtime.clone())),
             runtime,
@@ -124,47 +120,31 @@ impl Core {
         })
     }
 
-    /// As [`Core::apply_round_until`], without a deadline.
-    #[cfg(test)]
+    /// Applies one round of entries from the front of `entries`. Returns their replies in order: none if the
+    /// first one must wait for a repair.
     pub(super) fn apply_round<S: StateMachine>(
         &self,
         machine: &S,
         entries: &mut VecDeque<EntryOf<TypeConfig>>,
     ) -> io::Result<Vec<Reply>> {
-        self.apply_round_until(machine, entries, None)
-    }
-
-    /// Applies one round of entries from the front of `entries`, at most up to the one that passes `deadline`. Returns
-    /// their replies in order: none if the first one must wait for a repair.
-    pub(super) fn apply_round_until<S: StateMachine>(
-        &self,
-        machine: &S,
-        entries: &mut VecDeque<EntryOf<TypeConfig>>,
-        deadline: Option<Instant>,
-    ) -> io::Result<Vec<Reply>> {
-        let is_late = || deadline.is_some_and(|deadline| self.runtime.now() >= deadline);
         self.round(|replica, sessions| {
             if plant::CLOCK_IN_APPLY.is_planted() {
                 replica.head.time_ms = replica.head.time_ms.max(self.runtime.wall_ms());
             }
-            Writer { machine, replica, sessions, can_repeat: false }.apply(entries, is_late)
+            Writer { machine, replica, sessions, can_repeat: false }.apply(entries)
         })
     }
 
-    /// Returns whether a round of `count` entries with `size` bytes of commands is too short to gain from
-    /// another thread.
+    /// Returns whether a round of `count` entries with `size` bytes of commands probably takes less time than its way to
+    /// another thread and back.
     pub(super) fn is_quick(&self, count: usize, size: usize) -> bool {
-        let factor = if self.has_few_processors.load(Ordering::Relaxed) { FEW_PROCESSORS_FACTOR } else { 1 };
-        if count > factor * QUICK_COUNT_MAX
-            || size > factor * QUICK_SIZE_MAX
-            || self.sessions.try_lock().is_err()
-        {
+        if count > QUICK_COUNT_MAX || size > QUICK_SIZE_MAX || self.sessions.try_lock().is_err() {
             return false;
         }
         // A save may wait for a snapshot that is being read from the disk.
         let replica = self.replica();
         replica.unsaved_count + count < UNSAVED_COUNT_MAX
-            && replica.tree.unsaved_size + 2 * size.max(QUICK_SIZE_MAX) < self.config.unsaved_size_max
+            && replica.tree.unsaved_size + 2 * QUICK_SIZE_MAX < self.config.unsaved_size_max
     }
 
     /// Completes a round that has ended with a bulk removal. Other tasks run between its steps.

@@ -5,14 +5,12 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::RaftSnapshotBuilder;
 use openraft::entry::RaftEntry;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::{EntryOf, SnapshotOf};
-use rpc_core::runtime::Instant;
 
 use super::Host;
 use super::snapshots::{HeldCut, Snapshots};
@@ -53,17 +51,15 @@ impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
             // An applied entry that another leader replaces would be lost.
             let committed = self.core.committed.get().map_or(u64::MAX, |it| it.load(Ordering::Relaxed));
             assert!(last < committed, "entry {last} is applied, but only {committed} entries are committed");
-            let quick_until = self.core.runtime.now() + QUICK_TIME_MAX;
             while !batch.entries.is_empty() {
                 let begun = self.core.runtime.now();
                 let count_before = batch.entries.len();
-                if begun < quick_until && self.core.is_quick(batch.entries.len(), size) {
-                    batch.apply_round(self, Some(quick_until))?;
+                if self.core.is_quick(batch.entries.len(), size) {
+                    batch.apply_round(self)?;
                 } else {
                     let _round = self.core.large_round.lock().await;
                     let host = self.clone();
-                    batch =
-                        self.core.applier.run(move || batch.apply_round(&host, None).map(|()| batch)).await?;
+                    batch = self.core.applier.run(move || batch.apply_round(&host).map(|()| batch)).await?;
                 }
                 if batch.entries.len() == count_before && !self.core.damage.all_repaired().await {
                     return Err(disk::damaged("an entry needs a damaged row"));
@@ -123,8 +119,8 @@ struct Batch {
 
 impl Batch {
     /// Applies the next round. The caller answers, because each answer from another thread would wake a worker.
-    fn apply_round<S: StateMachine>(&mut self, host: &Host<S>, deadline: Option<Instant>) -> io::Result<()> {
-        let replies = host.core.apply_round_until(host.machine.as_ref(), &mut self.entries, deadline);
+    fn apply_round<S: StateMachine>(&mut self, host: &Host<S>) -> io::Result<()> {
+        let replies = host.core.apply_round(host.machine.as_ref(), &mut self.entries);
         self.replies = replies.inspect_err(|error| host.core.damage.report(error))?;
         Ok(())
     }
@@ -198,8 +194,6 @@ impl From<SnapshotFile> for SnapshotSource {
     }
 }
 
-/// Time after which the rest of a batch leaves the thread of consensus. Small commands may read much from the disk.
-const QUICK_TIME_MAX: Duration = Duration::from_millis(2);
 /// Maximum number of entries in a round.
 const ROUND_ENTRIES_MAX: usize = 256;
 /// Size in bytes of the commands at which a batch ends. The entry that reaches it is the last one.

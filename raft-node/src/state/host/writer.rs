@@ -34,12 +34,8 @@ pub(super) struct Writer<'a, S> {
 }
 
 impl<S: StateMachine> Writer<'_, S> {
-    /// Applies entries from the front of `entries`, until a round is full or `is_late`. Returns their replies in order.
-    pub(super) fn apply(
-        &mut self,
-        entries: &mut VecDeque<EntryOf<TypeConfig>>,
-        is_late: impl Fn() -> bool,
-    ) -> io::Result<Vec<Reply>> {
+    /// Applies entries from the front of `entries`, until a round is full. Returns their replies in order.
+    pub(super) fn apply(&mut self, entries: &mut VecDeque<EntryOf<TypeConfig>>) -> io::Result<Vec<Reply>> {
         assert!(self.replica.versions.unsettled_revision().is_none(), "the last entry is not settled");
         let (mut replies, full) =
             (Vec::with_capacity(entries.len()), self.replica.tree.changed_size + SIZE_FULL);
@@ -55,7 +51,7 @@ impl<S: StateMachine> Writer<'_, S> {
                 reply => replies.push(reply?),
             }
             let is_unsettled = self.replica.versions.unsettled_revision().is_some();
-            if self.replica.tree.changed_size >= full || is_common_end(index) || is_unsettled || is_late() {
+            if self.replica.tree.changed_size >= full || is_common_end(index) || is_unsettled {
                 break;
             }
         }

@@ -262,8 +262,6 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
             is_address_guessed: config.is_address_guessed,
             name: profile.name.clone(),
             listen_time: console.peers.as_ref().map(Peers::listen_time).unwrap_or_default(),
-            // By default there is one worker for each processor. Consensus, the log and the state need their own.
-            has_few_processors: config.threads.get() <= 2,
             ..StartupSettings::default()
         },
         level_max: config.format_level_max,

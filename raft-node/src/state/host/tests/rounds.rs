@@ -183,37 +183,6 @@ fn large_batches_are_cut_into_rounds_and_answered_in_order() {
     host.sight();
 }
 
-fn small_writes(count: u64) -> impl Iterator<Item = Entry> {
-    (2..2 + count).map(|index| write(index, 1, index - 1, &format!("put k{index} 10 1")))
-}
-
-#[test]
-fn a_node_with_few_processors_applies_larger_rounds_without_another_thread() {
-    for (has_few, count, needs_thread) in
-        [(false, 8, false), (false, 9, true), (true, 64, false), (true, 65, true)]
-    {
-        let mut host = open_lazy(TestDisk::default().handle(), 1 << 20).unwrap();
-        host.apply_all([open_session(1, 1)]).unwrap();
-        host.set_few_processors(has_few);
-        // The world does not run, and so neither does that thread.
-        host.apply(stream::iter(small_writes(count).map(|entry| Ok((entry, None))))).now_or_never();
-        assert_eq!(
-            host.applied().index(),
-            Some(if needs_thread { 1 } else { 1 + count }),
-            "{has_few}, {count}"
-        );
-    }
-}
-
-#[test]
-fn a_round_ends_with_the_entry_that_passes_its_deadline() {
-    let host = open(TestDisk::default().handle()).unwrap();
-    host.apply_all([open_session(1, 1)]).unwrap();
-    let mut batch: VecDeque<Entry> = small_writes(5).collect();
-    let replies = host.core.apply_round_until(&Script, &mut batch, Some(host.core.runtime.now())).unwrap();
-    assert_eq!((replies, batch.len()), (vec![applied_reply(2)], 4));
-}
-
 #[test]
 fn openraft_sees_applied_state_and_membership() {
     let world = World::new(1);
