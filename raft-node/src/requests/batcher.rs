@@ -1,8 +1,7 @@
 //! Requests that share one round of messages, which costs about as much for a hundred of them as for one.
 //!
 //! A lone request begins its round at once. Under load, two rules make batches:
-//! - A request wakes the batcher only after its thread has run its other tasks, which may add theirs. A batch that is
-//!   large enough to overlap goes at once: otherwise it would merge with the next one from the socket.
+//! - A request wakes the batcher only after its thread has run its other tasks, which may add theirs.
 //! - The next batch fills until the rounds before it have ended, for at most [`FILLING_TIME_MAX`]. A large one goes as
 //!   soon as it has half the size of the last, so that clients, leader and followers each have a batch to work on.
 //!
@@ -24,20 +23,13 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 pub(super) const LOADED_COUNT: usize = 4;
 /// Maximum time of that wait. With a slow disk or distant members, several rounds are under way.
 pub(super) const FILLING_TIME_MAX: Duration = Duration::from_millis(5);
-
-/// Limits for rounds that are under way together.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Overlap {
-    pub(super) rounds_max: usize,
-    /// Minimum size of a batch that does not wait for the rounds before it. The more a round costs, the higher it is.
-    pub(super) batch_count_min: usize,
-}
+/// Minimum size of a batch that does not wait for the rounds before it.
+const OVERLAPPING_COUNT_MIN: usize = 16;
 
 /// Queue of requests, with the task that serves them. The task ends when this is dropped.
 pub(super) struct Batcher<T>(Arc<Mutex<Queue<T>>>);
 
 struct Queue<T> {
-    overlap: Overlap,
     waiting: Vec<T>,
     /// Set while the task is ready for another batch.
     task: Option<Waker>,
@@ -49,23 +41,17 @@ struct Queue<T> {
 }
 
 impl<T: Send + 'static> Batcher<T> {
-    /// Starts the task. It calls `round` for each batch.
+    /// Starts the task. It calls `round` for each batch, and has at most `rounds_max` of them under way.
     pub(super) fn start(
         runtime: &Runtime,
         name: &'static str,
-        overlap: Overlap,
+        rounds_max: usize,
         round: impl Fn(Vec<T>) -> BoxFuture<()> + Send + 'static,
     ) -> Self {
-        let queue = Queue {
-            overlap,
-            waiting: Vec::new(),
-            task: None,
-            awaited_count: 1,
-            is_shared: false,
-            is_closed: false,
-        };
+        let queue =
+            Queue { waiting: Vec::new(), task: None, awaited_count: 1, is_shared: false, is_closed: false };
         let queue = Arc::new(Mutex::new(queue));
-        runtime.spawn(name, Self(Arc::clone(&queue)).serve(runtime.clone(), round));
+        runtime.spawn(name, Self(Arc::clone(&queue)).serve(runtime.clone(), rounds_max, round));
         Self(queue)
     }
 
@@ -81,9 +67,9 @@ impl<T: Send + 'static> Batcher<T> {
         }
         // The waker stays, so that no request depends on the thread of an earlier one.
         let Some(task) = queue.task.clone() else { return };
-        let should_grow = queue.is_shared && queue.waiting.len() < queue.overlap.batch_count_min;
+        let is_shared = queue.is_shared;
         drop(queue);
-        if should_grow { wake_after_other_tasks(&task) } else { task.wake() }
+        if is_shared { wake_after_other_tasks(&task) } else { task.wake() }
     }
 
     /// Returns the number of requests that wait for their round.
@@ -91,8 +77,7 @@ impl<T: Send + 'static> Batcher<T> {
         self.0.lock().waiting.len()
     }
 
-    async fn serve(self, runtime: Runtime, round: impl Fn(Vec<T>) -> BoxFuture<()>) {
-        let Overlap { rounds_max, batch_count_min } = self.0.lock().overlap;
+    async fn serve(self, runtime: Runtime, rounds_max: usize, round: impl Fn(Vec<T>) -> BoxFuture<()>) {
         let mut rounds = FuturesUnordered::new();
         loop {
             let batch = poll_fn(|cx| {
@@ -101,7 +86,7 @@ impl<T: Send + 'static> Batcher<T> {
             });
             let Some(batch) = batch.await else { return };
             let is_loaded = batch.len() + rounds.len() >= LOADED_COUNT;
-            let full_count = (batch.len() / 2).max(batch_count_min);
+            let full_count = (batch.len() / 2).max(OVERLAPPING_COUNT_MIN);
             rounds.push(round(batch));
             if is_loaded {
                 let filled = poll_fn(|cx| {
@@ -163,11 +148,9 @@ fn wake_after_other_tasks(task: &Waker) {
 
 #[cfg(test)]
 mod tests {
-    use rpc_core::driver::system;
     use rpc_core::sim::World;
 
     use super::*;
-    use crate::snapshot::breathe;
 
     /// Adds one request at each of these times in ms, and returns the start and the size of each round.
     fn rounds_of(arrivals: &[u64], round_ms: u64, rounds_max: usize) -> Vec<(u64, usize)> {
@@ -177,8 +160,7 @@ mod tests {
         world.run(async move {
             let begun = Arc::new(Mutex::new(Vec::new()));
             let (log, clock) = (Arc::clone(&begun), runtime.clone());
-            let overlap = Overlap { rounds_max, batch_count_min: 16 };
-            let batcher = Batcher::start(&runtime, "test", overlap, move |batch: Vec<()>| {
+            let batcher = Batcher::start(&runtime, "test", rounds_max, move |batch: Vec<()>| {
                 log.lock().push((clock.now().as_micros() / 1_000, batch.len()));
                 clock.sleep(Duration::from_millis(round_ms))
             });
@@ -207,28 +189,6 @@ mod tests {
     fn a_batch_of_half_the_size_overlaps_the_last_one() {
         let arrivals = [&[0; 40][..], &[1; 19], &[2], &[3]].concat();
         assert_eq!(rounds_of(&arrivals, 4, 4), [(0, 40), (2, 20), (6, 1)]);
-    }
-
-    /// Only tokio defers a wake-up until it has polled its sockets.
-    #[test]
-    fn a_large_batch_does_not_wait_for_the_socket() {
-        let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let runtime = system::runtime(tokio.handle().clone());
-        let sizes = Arc::new(Mutex::new(Vec::new()));
-        let log = Arc::clone(&sizes);
-        let overlap = Overlap { rounds_max: 4, batch_count_min: 16 };
-        let batcher = Batcher::start(&runtime, "test", overlap, move |batch: Vec<()>| {
-            log.lock().push(batch.len());
-            Box::pin(async {})
-        });
-        let busy_driver = runtime.spawn("driver", async move {
-            for count in [2, 8, 8, 16] {
-                (0..count).for_each(|_| batcher.add(()));
-                breathe().await;
-            }
-        });
-        tokio.block_on(busy_driver).unwrap();
-        assert_eq!(*sizes.lock(), [2, 16, 16]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ use rpc_core::endpoint::Lane;
 use rpc_core::runtime::Instant;
 use tokio::sync::oneshot;
 
-use super::batcher::{Batcher, Overlap};
+use super::batcher::Batcher;
 use super::leader::{Route, refusal, route};
 use super::read_alone::{self, Shortcut};
 use crate::lifecycle::{Lifecycle, Running};
@@ -46,7 +46,8 @@ use crate::plant;
 use crate::state::levels::WITNESS_LEVEL;
 use crate::types::{StoredMembership, TypeConfig};
 
-const OVERLAP: Overlap = Overlap { rounds_max: 4, batch_count_min: 16 };
+/// Maximum number of rounds under way.
+const ROUNDS_MAX: usize = 4;
 /// Answer after which a read looks for the leader again.
 const ASK_AGAIN: ReadIndex = ReadIndex::Refused(NodeRefusal::NotLeader { leader: None });
 
@@ -58,7 +59,7 @@ pub(super) struct Reader {
 
 pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Reader> {
     let weak = Arc::downgrade(lifecycle);
-    Batcher::start(&lifecycle.runtime, "reads", OVERLAP, move |readers| {
+    Batcher::start(&lifecycle.runtime, "reads", ROUNDS_MAX, move |readers| {
         Box::pin(round(weak.clone(), readers))
     })
 }

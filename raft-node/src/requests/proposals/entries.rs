@@ -12,14 +12,14 @@ use tokio::sync::oneshot;
 
 use super::capacity::LARGE_SIZE_MIN;
 use crate::lifecycle::{Lifecycle, Running};
-use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT, Overlap};
+use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
 use crate::types::{Proposal, TypeConfig};
 
 /// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
 /// takes none.
 const WAITING_MAX: usize = 1_024;
-/// One batch is replicated while the one before it is applied. A round costs as much as about ten of its entries.
-pub(super) const OVERLAP: Overlap = Overlap { rounds_max: 2, batch_count_min: 30 };
+/// One batch is replicated while the one before it is applied.
+const ROUNDS_MAX: usize = 2;
 
 /// Encoded entry, and the channel for its result.
 pub(super) struct Entry {
@@ -29,7 +29,7 @@ pub(super) struct Entry {
 
 pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Entry> {
     let weak = Arc::downgrade(lifecycle);
-    Batcher::start(&lifecycle.runtime, "entries", OVERLAP, move |entries| {
+    Batcher::start(&lifecycle.runtime, "entries", ROUNDS_MAX, move |entries| {
         Box::pin(round(weak.clone(), entries))
     })
 }

@@ -13,14 +13,13 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::capacity::LARGE_SIZE_MIN;
-use super::entries;
 use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::{Ask, AskAnswer, Denied};
 use crate::network::{Target, deposed, method};
 use crate::observe::timings::Stage;
 use crate::outcome::NodeRefusal;
-use crate::requests::batcher::{Batcher, Overlap};
+use crate::requests::batcher::Batcher;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
 use crate::state::levels::SHARED_ASKS_LEVEL;
@@ -43,8 +42,7 @@ pub(super) struct Forward {
 pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Forward> {
     let weak = Arc::downgrade(lifecycle);
     // The permits for forwarded commands limit the rounds.
-    let overlap = Overlap { rounds_max: usize::MAX, ..entries::OVERLAP };
-    Batcher::start(&lifecycle.runtime, "forwards", overlap, move |writes| {
+    Batcher::start(&lifecycle.runtime, "forwards", usize::MAX, move |writes| {
         let running = weak.upgrade().and_then(|lifecycle| lifecycle.running().cloned());
         Box::pin(async move {
             if let Some(running) = &running {
