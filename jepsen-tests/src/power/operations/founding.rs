@@ -2,12 +2,16 @@
 //! lost cluster.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
+use std::io;
+use std::path::Path;
 use std::process::Output;
 
 use bytes::Bytes;
 use kv_client::Outcome;
 use kv_client::api::SnapshotPart;
+use kv_server::folder::names::AWAITS_RESTORE;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -100,21 +104,20 @@ impl Scene for Founding {
         if let Some(output) = cut.ended.as_ref().filter(|output| !output.status.success()) {
             return Err(Trouble::Broken(format!("{} failed: {}", self.operation, said(output))));
         }
-        let is_empty = bench.with_files(image, |mount| match fs::read_dir(mount.join(NEW)) {
-            Ok(mut entries) => Ok(entries.next().is_none()),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(true),
-            Err(error) => Err(error),
-        })?;
+        let names = bench.with_files(image, |mount| names_in(&mount.join(NEW)))?;
         let inspect = bench.command(["inspect".into(), bench.path(NEW).into_os_string()]);
         let output = bench.complete(image, inspect).await?;
-        let found = if is_empty {
+        let found = if names.is_empty() {
             FolderState::Untouched
+        } else if names == [AWAITS_RESTORE] {
+            // The command writes this first. It keeps a node from starting empty.
+            FolderState::Unfinished
         } else if output.status.success() {
             FolderState::Finished
         } else if said(&output).contains("type that command again") {
             FolderState::Unfinished
         } else {
-            return Err(Trouble::Broken(format!("the folder is neither: {}", said(&output))));
+            return Err(Trouble::Broken(format!("the folder with {names:?} is neither: {}", said(&output))));
         };
         if cut.ended.is_some() && found != FolderState::Finished {
             return Err(Trouble::Broken(format!("{} had said that it was done: {found:?}", self.operation)));
@@ -175,6 +178,22 @@ async fn compare(bench: &Bench, rows: &BTreeMap<Bytes, Bytes>) -> Result<(), Tro
         }
     }
     Ok(())
+}
+
+/// Returns the names in a folder that may be missing, without the temporary file of an interrupted announcement.
+fn names_in(folder: &Path) -> io::Result<Vec<OsString>> {
+    if !folder.try_exists()? {
+        return Ok(Vec::new());
+    }
+    let temporary = Path::new(AWAITS_RESTORE).with_extension("new");
+    let mut names = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let name = entry?.file_name();
+        if name != temporary {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 fn said(output: &Output) -> String {
