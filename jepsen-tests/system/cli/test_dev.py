@@ -157,6 +157,25 @@ def test_two_of_three_nodes_are_paused_under_load(dev: Dev) -> None:
     dev.kv("get", "refused", code=3)
 
 
+def test_bench_reports_an_outage_that_lasts_until_its_end(dev: Dev) -> None:
+    bench = dev.start_bench("--clients=4", "--timeout=2s")
+    leader = dev.leader()
+    followers = [node for node in NODES if node != leader]
+    dev.signal(signal.SIGSTOP, *followers)
+    alone = [f"--endpoints=127.0.0.1:{7300 + leader}", "--timeout=1s"]
+    eventually("the leader refuses writes", lambda: dev.kv(*alone, "put", "probe", "1", code=5))
+
+    bench.signal(signal.SIGINT)
+    bench.wait_for_output("resolving unknown writes")
+    dev.signal(signal.SIGCONT, *followers)
+    bench.wait(INTERRUPTED)
+
+    report = json.loads(bench.wait_for_output(r"^\{.*")[0])
+    assert report["commit_gap_max_ms"] > 1_000
+    assert sorted(node["id"] for node in report["nodes"] if node["role"] == "no answer") == followers
+    assert report["processor_us_per_request"] is None
+
+
 def test_a_wiped_node_is_replaced_and_then_all_are_killed(rig: Rig, dev: Dev) -> None:
     dev.kv("put", "greeting", "hello")
     lost = dev.leader() % 3 + 1

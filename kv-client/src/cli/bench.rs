@@ -22,7 +22,7 @@ use kv_client::{CommitOutcome, size};
 use self::connections::Connections;
 use self::load::{Load, Pace};
 use self::report::{Measured, Report, Settings};
-use self::run::{Run, key};
+use self::run::Run;
 use self::watch_latency::WatchLatency;
 use super::common::context::Context;
 use super::io::input;
@@ -33,7 +33,7 @@ use super::{Exit, Format};
 ///
 /// Each client sends its next request when it has the answer to the last one. The report also shows the
 /// resources that the nodes and this command used. Writes of unknown outcome are resolved at the end. Ctrl-C
-/// ends it early, with the report. Its keys, which begin with bench/, are removed then.
+/// ends it early, with the report. It writes below a new prefix in bench/, and removes those keys at the end.
 #[derive(Debug, Args)]
 pub(crate) struct Bench {
     /// Number of clients, each with one request in flight
@@ -70,7 +70,7 @@ pub(crate) struct Bench {
     /// reports it
     #[arg(long, default_value_t = 0, conflicts_with = "gets", value_parser = input::number(0..=WATCHES_MAX))]
     watches: u32,
-    /// Leave the keys of the run in the store
+    /// Write the keys bench/00000000, bench/00000001 and so on, even if they exist, and leave them in the store
     #[arg(long)]
     keep: bool,
 }
@@ -102,7 +102,7 @@ impl Bench {
 
     async fn measure(&self, context: &Context, connections: &Connections) -> Exit {
         let runtime = &context.runtime;
-        let run = Arc::new(Run::new(runtime.clone(), self.keys));
+        let run = Arc::new(Run::new(runtime.clone(), self.keys, self.keep));
         stop_on_interrupt(&run);
         let gets_percent = if self.gets { 100 } else { self.mix.unwrap_or(0) };
         let load = Arc::new(Load::new(&run, gets_percent, self.value_size));
@@ -162,7 +162,7 @@ impl Bench {
         let report =
             Report::new(Measured { settings, elapsed, tally, resolved, first, watched, used, failure });
         if !self.keep {
-            clean(context, self.keys).await;
+            clean(context, &run).await;
         }
         let printed = match context.format {
             Format::Json => print_json(&report),
@@ -185,17 +185,17 @@ impl Bench {
 }
 
 /// Removes the keys of the run. If that fails, says how to do it.
-async fn clean(context: &Context, keys: u64) {
+async fn clean(context: &Context, run: &Run) {
     let client = context.client.with_timeout(CLEANED_TIME_MAX);
     let mut from = 0;
-    while from < keys {
-        let to = keys.min(from + CLEANED_KEYS);
-        let part = KeyRange { from: key(from), to: Some(key(to)) };
+    while from < run.keys {
+        let to = run.keys.min(from + CLEANED_KEYS);
+        let part = KeyRange { from: run.key(from), to: Some(run.key(to)) };
         let delete = Transaction::default().then(Operation::Delete { keys: part });
         if !matches!(client.commit(delete).await, CommitOutcome::Committed(_)) {
             note(format_args!(
                 "keys are left. To remove them:\n  {}",
-                context.line("delete --prefix bench/")
+                context.line(&format!("delete --prefix {}", run.prefix))
             ));
             return;
         }

@@ -326,10 +326,10 @@ async fn bench_has_connections_of_its_own_watches_and_a_rate() {
 }
 
 #[tokio::test]
-async fn bench_removes_its_keys_unless_they_are_kept() {
+async fn bench_removes_only_its_own_keys_unless_they_are_kept() {
     let real = Real::start_with_history();
     real.run(&["put", "own", "1"]).await;
-    for (options, left) in [(&["--keep"][..], 4), (&[], 1)] {
+    for (options, left) in [(&[][..], 1), (&["--keep"], 4), (&[], 4)] {
         let words = [&["bench", "--seconds", "100ms", "--mix", "50", "--keys", "3"], options].concat();
         assert_eq!(real.run(&words).await.code, Some(0));
         assert_eq!(real.run(&["list", "--count"]).await.text(), format!("{left}\n"));

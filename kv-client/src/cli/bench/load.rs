@@ -11,7 +11,7 @@ use rpc_core::random::SeededRandom;
 use rpc_core::runtime::Instant;
 
 use super::connections::Connections;
-use super::run::{Run, key};
+use super::run::Run;
 use super::tally::{Tally, Unknown};
 use super::watch_latency::WatchLatency;
 
@@ -58,7 +58,7 @@ impl Load {
                         if index >= load.run.keys || load.run.is_stopped() {
                             return Ok(());
                         }
-                        match client.put(key(index), load.value.clone()).await {
+                        match client.put(load.run.key(index), load.value.clone()).await {
                             Outcome::NotCommitted(reason) => return Err(reason),
                             // A late put has the same value, so it does no harm.
                             Outcome::Committed { .. } | Outcome::Unknown(_) => {}
@@ -136,7 +136,11 @@ impl Phase {
     }
 
     fn take_tally(&self) -> Tally {
-        std::mem::replace(&mut *self.tally(), Tally::new(self.load.run.runtime.now()))
+        let now = self.load.run.runtime.now();
+        let mut tally = std::mem::replace(&mut *self.tally(), Tally::new(now));
+        // An outage may last until the end.
+        tally.end_gap(now);
+        tally
     }
 
     async fn send_until(&self, end: Instant, client: &Client) {
@@ -168,11 +172,11 @@ impl Phase {
         let Load { run, gets_per_million, value } = &*self.load;
         let (runtime, index) = (&run.runtime, random.below(run.keys));
         if random.chance(*gets_per_million) {
-            let read = client.get(key(index)).await;
+            let read = client.get(run.key(index)).await;
             self.tally().add_get(runtime.now() - begun, read);
             return;
         }
-        let outcome = client.put(key(index), value.clone()).await;
+        let outcome = client.put(run.key(index), value.clone()).await;
         let now = runtime.now();
         if let (Outcome::Committed { revision, .. }, Some(watch_latency)) = (&outcome, &self.watch_latency) {
             watch_latency.answered(index, *revision, now);

@@ -8,12 +8,26 @@ pub(super) struct Run {
     pub(super) runtime: Runtime,
     /// Number of different keys.
     pub(super) keys: u64,
+    /// Common prefix of its keys.
+    pub(super) prefix: String,
     stopped: SetOnce<()>,
 }
 
 impl Run {
-    pub(super) fn new(runtime: Runtime, keys: u64) -> Self {
-        Self { runtime, keys, stopped: SetOnce::new() }
+    /// Kept keys have fixed names, which scripts rely on. Any other run removes its keys, so it draws a prefix
+    /// that neither a user nor another run has.
+    pub(super) fn new(runtime: Runtime, keys: u64, keeps_keys: bool) -> Self {
+        let prefix = if keeps_keys {
+            "bench/".to_owned()
+        } else {
+            format!("bench/{:08x}/", runtime.random_u64() as u32)
+        };
+        Self { runtime, keys, prefix, stopped: SetOnce::new() }
+    }
+
+    /// Returns the key with this index.
+    pub(super) fn key(&self, index: u64) -> Bytes {
+        format!("{}{index:08}", self.prefix).into()
     }
 
     /// Stops the run early.
@@ -30,9 +44,4 @@ impl Run {
     pub(super) async fn pause_until(&self, end: Instant) -> bool {
         self.runtime.timeout_at(end, self.stopped.wait()).await.is_err()
     }
-}
-
-/// Returns the key with this index.
-pub(super) fn key(index: u64) -> Bytes {
-    format!("bench/{index:08}").into()
 }

@@ -19,7 +19,7 @@ pub(super) struct Tally {
     pub(super) failure: Option<Reason>,
     /// Time of the last commit; initially the start time.
     committed_at: Instant,
-    /// Longest time between two commits.
+    /// Longest time without a commit.
     pub(super) gap_max: Duration,
 }
 
@@ -39,8 +39,13 @@ impl Tally {
 
     pub(super) fn add_commit(&mut self, now: Instant, latency: Duration) {
         record(&mut self.puts, latency);
-        self.gap_max = self.gap_max.max(now - self.committed_at);
+        self.end_gap(now);
         self.committed_at = now;
+    }
+
+    /// Counts the time since the last commit as a gap.
+    pub(super) fn end_gap(&mut self, now: Instant) {
+        self.gap_max = self.gap_max.max(now - self.committed_at);
     }
 
     pub(super) fn add_refusal(&mut self, reason: Reason) {

@@ -32,6 +32,10 @@ pub(super) async fn settle(
     unknown: Vec<Unknown>,
     watch_latency: Option<&WatchLatency>,
 ) -> Settled {
+    if !unknown.is_empty() && !context.quiet {
+        let seconds = SETTLE_TIME.as_secs();
+        note(format_args!("resolving unknown writes, which needs a quorum; waiting for up to {seconds} s"));
+    }
     let mut settled = Settled::default();
     let end = context.runtime.now() + SETTLE_TIME;
     for Unknown { token, client, key } in unknown {

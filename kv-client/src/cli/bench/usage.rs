@@ -53,8 +53,17 @@ impl UsageSample {
             let begin = begins().find(|(begin, at)| is_same_process((*begin, *at), (status, node.at)));
             Some(NodeUsed::new(node.name.clone(), status, begin.map(|(begin, _)| begin)))
         });
+        let mut nodes: Vec<_> = nodes.collect();
+        // Without these, a failure would make the cluster look cheaper.
+        for node in &self.nodes {
+            if let Ok(status) = &node.answer
+                && !nodes.iter().any(|used| used.id == status.id)
+            {
+                nodes.push(NodeUsed::silent(node.name.clone(), status.id));
+            }
+        }
         let own = self.own.zip(end.own).map(|(begin, end)| end.processor - begin.processor);
-        Used { nodes: nodes.collect(), own_processor_ms: own.map(|time| time.as_millis() as u64) }
+        Used { nodes, own_processor_ms: own.map(|time| time.as_millis() as u64) }
     }
 }
 
@@ -77,6 +86,20 @@ impl NodeUsed {
             processor_ms: used("processor_ms"),
             memory_bytes: counter(end, "memory_bytes"),
             memory_peak_bytes: counter(end, "memory_peak_bytes"),
+        }
+    }
+
+    /// Returns the row of a node that answered before the load, but not after it.
+    fn silent(address: String, id: u64) -> Self {
+        Self {
+            id,
+            address,
+            role: "no answer".to_owned(),
+            bytes_received: None,
+            bytes_sent: None,
+            processor_ms: None,
+            memory_bytes: None,
+            memory_peak_bytes: None,
         }
     }
 }

@@ -11,7 +11,7 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
 use super::connections::Connections;
-use super::run::{Run, key};
+use super::run::Run;
 use super::tally::{latencies, record};
 
 /// Watches of a run. Watch `i` follows key `i`. If there are more watches than keys, they continue with the
@@ -59,7 +59,7 @@ impl WatchLatency {
         }
         let watch_latency = Arc::new(Self::new(watches.into(), run.keys));
         let range = RangeRequest {
-            keys: KeyRange { from: key(0), to: Some(key(0)) },
+            keys: KeyRange { from: run.key(0), to: Some(run.key(0)) },
             limit: 0,
             values: false,
             consistency: Consistency::Linearizable,
@@ -68,7 +68,7 @@ impl WatchLatency {
         let begun: Vec<_> = (0..watches)
             .map(|number| {
                 let client = connections.client(number as usize).clone();
-                let key = key(u64::from(number) % watch_latency.keys);
+                let key = run.key(u64::from(number) % watch_latency.keys);
                 let keys = KeyRange { to: Some([&key[..], b"\0"].concat().into()), from: key };
                 let at_once = WatchRequest { keys: keys.clone(), after, wait_ms: 0 };
                 let (watch_latency, run) = (Arc::clone(&watch_latency), Arc::clone(run));
