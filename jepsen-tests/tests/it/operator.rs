@@ -32,7 +32,7 @@ const STORIES: &[(u64, &[&str])] = &[
     // A restore that waits for a choice reaches an emptied member before that founds.
     (2893, &["style: Grown", "restored from different states", "sets the folder of 0 aside"]),
     // An import that is interrupted after its record begins again.
-    (53, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]),
+    (21, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]),
     // A set aside that is interrupted and repeated does not choose the files of etcd.
     (1669, &["swaps etcd", "recovers the folder of 1", "in a command at 1"]),
     // The retention keeps the snapshot that has replaced a damaged segment.
