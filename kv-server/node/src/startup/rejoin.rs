@@ -98,12 +98,14 @@ impl Rejoiner<'_> {
             .roster()
             .await
             .map_err(|error| error.to_string())?;
-        // The leader gives the node of a registered member its vote, if it is to have one.
         let is_own = |member: &RosterMember| {
             member.node.map_or_else(|| member.address == config.address(), |it| it == own.id)
         };
+        // The leader gives the node of a registered member its vote, if it is to have one. But the roster also lists the
+        // learner that an interrupted addition leaves, which nobody promotes. So a node that adds itself asks again.
+        let is_settled = |member: &RosterMember| is_own(member) && (member.learner || !may_add);
         let mut voters = leader.members.iter().filter(|member| member.voter);
-        if roster.is_replicated && roster.members.iter().any(is_own)
+        if roster.is_replicated && roster.members.iter().any(is_settled)
             || voters.clone().any(|it| it.id == own.id)
         {
             return Ok(Progress::Done);
