@@ -256,15 +256,13 @@ fn connect(global: Global, command: Remote) -> Exit {
 /// takes priority over a signal, and a command that reads its value from stdin does so before the signals are
 /// caught.
 async fn run(command: Remote, context: &Context) -> Exit {
-    // These commands handle signals themselves: they release the lock, or end the command that they run.
+    // These commands handle signals themselves: they release the lock, end the command that they run, or remove their keys.
     let handles_signals = match &command {
         Remote::Watch(watch) => watch.runs_command(),
-        command => matches!(command, Remote::Lock(_) | Remote::Elect(_)),
+        command => matches!(command, Remote::Lock(_) | Remote::Elect(_) | Remote::Bench(_)),
     };
-    // This command prints its report.
-    let ends_itself = handles_signals || matches!(command, Remote::Bench(_));
     let interrupted = async {
-        if ends_itself || tokio::signal::ctrl_c().await.is_err() {
+        if handles_signals || tokio::signal::ctrl_c().await.is_err() {
             std::future::pending::<()>().await;
         }
     };

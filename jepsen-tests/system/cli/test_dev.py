@@ -9,10 +9,11 @@ import re
 import shutil
 import signal
 import socket
+import time
 from typing import Any
 
 import pytest
-from rig import PATIENCE, Ended, Process, Rig, eventually, scaled
+from rig import PATIENCE, Cluster, Ended, Process, Rig, eventually, scaled
 
 from . import values
 
@@ -56,6 +57,15 @@ class Dev:
         output = self.process.output()
         for node in nodes:
             os.kill(int(re.findall(rf"node {node} +pid (\d+)", output)[-1]), number)
+
+    def pause_followers(self) -> tuple[list[int], list[str]]:
+        """Waits until the leader refuses writes. Returns the paused nodes, and the flags that ask only the leader."""
+        leader = self.leader()
+        followers = [node for node in NODES if node != leader]
+        self.signal(signal.SIGSTOP, *followers)
+        alone = [f"--endpoints=127.0.0.1:{7300 + leader}", "--timeout=1s"]
+        eventually("the leader notices the loss of its quorum", lambda: self.kv(*alone, "put", "probe", "1", code=5))
+        return followers, alone
 
     def start_by_hand(self, node: int) -> Process:
         """Types the line that dev has printed for a stopped node."""
@@ -139,12 +149,7 @@ def test_two_of_three_nodes_are_paused_under_load(dev: Dev) -> None:
     dev.kv("put", "steady", "1")
     # Writes that are proposed just before the pause are unknown after this timeout. bench resolves them at its end.
     bench = dev.start_bench("--clients=4", "--timeout=1s")
-    leader = dev.leader()
-    followers = [node for node in NODES if node != leader]
-    dev.signal(signal.SIGSTOP, *followers)
-
-    alone = [f"--endpoints=127.0.0.1:{7300 + leader}", "--timeout=1s"]
-    eventually("the leader notices the loss of its quorum", lambda: dev.kv(*alone, "put", "probe", "1", code=5))
+    followers, alone = dev.pause_followers()
     dev.kv(*alone, "put", "refused", "1", code=5)
     dev.kv(*alone, "get", "steady", code=5)
     dev.signal(signal.SIGCONT, *followers)
@@ -159,11 +164,7 @@ def test_two_of_three_nodes_are_paused_under_load(dev: Dev) -> None:
 
 def test_bench_reports_an_outage_that_lasts_until_its_end(dev: Dev) -> None:
     bench = dev.start_bench("--clients=4", "--timeout=2s")
-    leader = dev.leader()
-    followers = [node for node in NODES if node != leader]
-    dev.signal(signal.SIGSTOP, *followers)
-    alone = [f"--endpoints=127.0.0.1:{7300 + leader}", "--timeout=1s"]
-    eventually("the leader refuses writes", lambda: dev.kv(*alone, "put", "probe", "1", code=5))
+    followers, _ = dev.pause_followers()
 
     bench.signal(signal.SIGINT)
     bench.wait_for_output("resolving unknown writes")
@@ -174,6 +175,31 @@ def test_bench_reports_an_outage_that_lasts_until_its_end(dev: Dev) -> None:
     assert report["commit_gap_max_ms"] > 1_000
     assert sorted(node["id"] for node in report["nodes"] if node["role"] == "no answer") == followers
     assert report["processor_us_per_request"] is None
+
+
+def test_a_second_signal_ends_the_wait_of_bench_for_unknown_writes(dev: Dev) -> None:
+    bench = dev.start_bench("--clients=4", "--timeout=2s")
+    followers, _ = dev.pause_followers()
+
+    bench.signal(signal.SIGINT)
+    bench.wait_for_output("resolving unknown writes")
+    waiting_since = time.monotonic()
+    bench.signal(signal.SIGINT)
+    bench.wait_for_output("a write is still unknown")
+    assert time.monotonic() - waiting_since < 20, "it has waited for its limit of 30 s"
+    dev.signal(signal.SIGCONT, *followers)
+    bench.wait(INTERRUPTED)
+
+    assert json.loads(bench.wait_for_output(r"^\{.*")[0])["resolved"]["unresolved"] > 0
+
+
+def test_bench_removes_its_keys_if_not_all_of_them_fit(rig: Rig) -> None:
+    quotas = rig.folder / "quotas.toml"
+    quotas.write_text('"bench/" = { keys = 100 }')
+    cluster = Cluster(rig, 1, options={"quota-file": quotas}).up()
+
+    cluster.kv("bench", "--gets", code=5, says="cannot write the keys to read")
+    assert cluster.kv("list", "bench/", "--count").stdout == "0\n"
 
 
 def test_a_wiped_node_is_replaced_and_then_all_are_killed(rig: Rig, dev: Dev) -> None:

@@ -27,6 +27,7 @@ use self::watch_latency::WatchLatency;
 use super::common::context::Context;
 use super::io::input;
 use super::io::output::{note, print_json, print_line};
+use super::io::signals::{self, Signals};
 use super::{Exit, Format};
 
 /// Measure throughput and latency: a closed loop of puts, gets or both
@@ -86,11 +87,20 @@ impl Bench {
             );
             return context.fail(Exit::Usage, "usage", message);
         }
+        let signals = match Signals::catch_ends() {
+            Ok(signals) => signals,
+            Err(exit) => return exit,
+        };
         let connections = match Connections::open(context, self.connections) {
             Ok(connections) => connections,
             Err(error) => return context.fail(Exit::Failure, "no_socket", error.to_string()),
         };
-        let exit = self.measure(context, &connections).await;
+        let run = Arc::new(Run::new(context.runtime.clone(), self.keys, self.keep));
+        stop_on_signals(&run, signals);
+        let exit = self.measure(context, &run, &connections).await;
+        if !self.keep && run.has_written() {
+            clean(context, &run).await;
+        }
         connections.close(&context.runtime).await;
         if cfg!(debug_assertions) && exit == Exit::Done && !context.quiet {
             note(
@@ -100,12 +110,10 @@ impl Bench {
         exit
     }
 
-    async fn measure(&self, context: &Context, connections: &Connections) -> Exit {
+    async fn measure(&self, context: &Context, run: &Arc<Run>, connections: &Connections) -> Exit {
         let runtime = &context.runtime;
-        let run = Arc::new(Run::new(runtime.clone(), self.keys, self.keep));
-        stop_on_interrupt(&run);
         let gets_percent = if self.gets { 100 } else { self.mix.unwrap_or(0) };
-        let load = Arc::new(Load::new(&run, gets_percent, self.value_size));
+        let load = Arc::new(Load::new(run, gets_percent, self.value_size));
         if gets_percent > 0
             && let Err(why) = load.fill(&context.client, self.clients).await
         {
@@ -114,7 +122,7 @@ impl Bench {
         }
         let first = if self.connections > 1 {
             let mut first = load.send_first(connections).await;
-            let resolved = unknown::settle(context, std::mem::take(&mut first.unknown), None).await;
+            let resolved = unknown::settle(context, run, std::mem::take(&mut first.unknown), None).await;
             if !context.quiet {
                 let (open, served) = (self.connections, first.served());
                 note(format_args!("{open} connections are open; {served} first requests were answered"));
@@ -123,8 +131,8 @@ impl Bench {
         } else {
             None
         };
-        connections.keep_open(&run, self.clients.max(self.watches));
-        let watch_latency = match WatchLatency::start(&run, connections, self.watches).await {
+        connections.keep_open(run, self.clients.max(self.watches));
+        let watch_latency = match WatchLatency::start(run, connections, self.watches).await {
             Ok(watch_latency) => watch_latency,
             Err(refusal) => return context.refused("cannot watch", &refusal),
         };
@@ -140,7 +148,7 @@ impl Bench {
         let used = before.until(&usage::now(context).await);
 
         let resolved =
-            unknown::settle(context, std::mem::take(&mut tally.unknown), watch_latency.as_deref()).await;
+            unknown::settle(context, run, std::mem::take(&mut tally.unknown), watch_latency.as_deref()).await;
         let watched = match watch_latency {
             Some(watch_latency) => Some(watch_latency.finish(runtime).await),
             None => None,
@@ -161,9 +169,6 @@ impl Bench {
         };
         let report =
             Report::new(Measured { settings, elapsed, tally, resolved, first, watched, used, failure });
-        if !self.keep {
-            clean(context, &run).await;
-        }
         let printed = match context.format {
             Format::Json => print_json(&report),
             Format::Simple => print_line(&report.text()),
@@ -171,8 +176,8 @@ impl Bench {
         if context.format == Format::Simple {
             report.notes().into_iter().for_each(note);
         }
-        let exit = if run.is_stopped() {
-            Exit::Interrupted
+        let exit = if let Some(signal) = run.signal() {
+            signals::interrupted(signal)
         } else if report.is_unresolved() {
             Exit::Unknown
         } else if !report.is_served() {
@@ -209,11 +214,11 @@ fn value_size(text: &str) -> anyhow::Result<u32> {
     size.context("must be a size of at most 2MiB, as in 100 or 4KiB")
 }
 
-fn stop_on_interrupt(run: &Arc<Run>) {
+fn stop_on_signals(run: &Arc<Run>, mut signals: Signals) {
     let stopped = Arc::clone(run);
-    run.runtime.spawn("bench interrupt", async move {
-        if tokio::signal::ctrl_c().await.is_ok() {
-            stopped.stop();
+    run.runtime.spawn("bench signals", async move {
+        loop {
+            stopped.stop(signals.next().await);
         }
     });
 }

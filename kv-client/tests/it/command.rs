@@ -337,6 +337,18 @@ async fn bench_removes_only_its_own_keys_unless_they_are_kept() {
 }
 
 #[tokio::test]
+async fn bench_removes_its_keys_after_a_signal() {
+    let real = Real::start_with_history();
+    for (name, code) in [("-INT", 130), ("-TERM", 143), ("-HUP", 129)] {
+        let bench = real.begin(&["bench", "--seconds", "5m"]);
+        real.until(|table| !table.keys().is_empty()).await;
+        let ended = interrupted(bench, name).await;
+        assert_eq!(ended.code, Some(code), "{ended:?}");
+        assert_eq!(real.table.keys(), [""; 0], "{name}");
+    }
+}
+
+#[tokio::test]
 async fn bench_refuses_more_than_connections_or_the_machine_carry() {
     let many = without_server(&["bench", "--watches", "3000"]).await;
     many.says(2, "--watches 3000 with --clients 1 needs --connections 4 or more");

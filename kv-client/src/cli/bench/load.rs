@@ -58,8 +58,12 @@ impl Load {
                         if index >= load.run.keys || load.run.is_stopped() {
                             return Ok(());
                         }
-                        match client.put(load.run.key(index), load.value.clone()).await {
-                            Outcome::NotCommitted(reason) => return Err(reason),
+                        match load.run.put(&client, index, load.value.clone()).await {
+                            Outcome::NotCommitted(reason) => {
+                                // The other writers stop too.
+                                next.store(load.run.keys, Ordering::Relaxed);
+                                return Err(reason);
+                            }
                             // A late put has the same value, so it does no harm.
                             Outcome::Committed { .. } | Outcome::Unknown(_) => {}
                         }
@@ -67,13 +71,15 @@ impl Load {
                 })
             })
             .collect();
+        // A writer that outlived a failure could put a key after the keys have been removed.
+        let mut all = Ok(());
         for task in tasks {
             // If the task panicked, the reason has already been printed.
             if let Ok(filled) = task.await {
-                filled?;
+                all = all.and(filled);
             }
         }
-        Ok(())
+        all
     }
 
     /// Sends one request on each connection, all at the same time.
@@ -176,7 +182,7 @@ impl Phase {
             self.tally().add_get(runtime.now() - begun, read);
             return;
         }
-        let outcome = client.put(run.key(index), value.clone()).await;
+        let outcome = run.put(client, index, value.clone()).await;
         let now = runtime.now();
         if let (Outcome::Committed { revision, .. }, Some(watch_latency)) = (&outcome, &self.watch_latency) {
             watch_latency.answered(index, *revision, now);

@@ -1,8 +1,12 @@
 //! State shared by all parts of a run: its clock, its keys, and whether it was stopped early.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
+use kv_client::{Client, Outcome};
 use rpc_core::runtime::{Instant, Runtime};
-use tokio::sync::SetOnce;
+use rustix::process::Signal;
+use tokio::sync::{Notify, SetOnce};
 
 pub(super) struct Run {
     pub(super) runtime: Runtime,
@@ -10,7 +14,10 @@ pub(super) struct Run {
     pub(super) keys: u64,
     /// Common prefix of its keys.
     pub(super) prefix: String,
-    stopped: SetOnce<()>,
+    has_written: AtomicBool,
+    /// First signal that the run has received.
+    stopped: SetOnce<Signal>,
+    signalled: Notify,
 }
 
 impl Run {
@@ -22,7 +29,14 @@ impl Run {
         } else {
             format!("bench/{:08x}/", runtime.random_u64() as u32)
         };
-        Self { runtime, keys, prefix, stopped: SetOnce::new() }
+        Self {
+            runtime,
+            keys,
+            prefix,
+            has_written: AtomicBool::new(false),
+            stopped: SetOnce::new(),
+            signalled: Notify::new(),
+        }
     }
 
     /// Returns the key with this index.
@@ -30,10 +44,35 @@ impl Run {
         format!("{}{index:08}", self.prefix).into()
     }
 
+    /// Puts a value under the key with this index.
+    pub(super) async fn put(&self, client: &Client, index: u64, value: Bytes) -> Outcome {
+        let outcome = client.put(self.key(index), value).await;
+        if !matches!(outcome, Outcome::NotCommitted(_)) {
+            self.has_written.store(true, Ordering::Relaxed);
+        }
+        outcome
+    }
+
+    /// Returns whether the store may have keys of this run.
+    pub(super) fn has_written(&self) -> bool {
+        self.has_written.load(Ordering::Relaxed)
+    }
+
     /// Stops the run early.
-    pub(super) fn stop(&self) {
+    pub(super) fn stop(&self, signal: Signal) {
         // This may be called twice.
-        let _ = self.stopped.set(());
+        let _ = self.stopped.set(signal);
+        self.signalled.notify_waiters();
+    }
+
+    /// Returns the signal that has stopped the run.
+    pub(super) fn signal(&self) -> Option<Signal> {
+        self.stopped.get().copied()
+    }
+
+    /// Waits for a new signal, even if the run is already stopped.
+    pub(super) async fn next_signal(&self) {
+        self.signalled.notified().await;
     }
 
     pub(super) fn is_stopped(&self) -> bool {

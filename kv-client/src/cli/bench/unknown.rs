@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv_client::api::{Resolved, WriteReply};
 use serde::Serialize;
 
+use super::run::Run;
 use super::tally::Unknown;
 use super::watch_latency::WatchLatency;
 use crate::cli::common::context::Context;
@@ -25,10 +26,11 @@ impl Settled {
     }
 }
 
-/// Resolves writes. If the time is over, prints the commands that resolve the rest. Reports the committed
-/// ones to `watch_latency`.
+/// Resolves writes. After the time limit or Ctrl-C, prints the commands that resolve the rest. Reports the
+/// committed ones to `watch_latency`.
 pub(super) async fn settle(
     context: &Context,
+    run: &Run,
     unknown: Vec<Unknown>,
     watch_latency: Option<&WatchLatency>,
 ) -> Settled {
@@ -37,19 +39,27 @@ pub(super) async fn settle(
         note(format_args!("resolving unknown writes, which needs a quorum; waiting for up to {seconds} s"));
     }
     let mut settled = Settled::default();
-    let end = context.runtime.now() + SETTLE_TIME;
+    let mut end = context.runtime.now() + SETTLE_TIME;
     for Unknown { token, client, key } in unknown {
-        let left = end - context.runtime.now();
-        match client.with_timeout(left).resolve(&token).await {
-            Ok(Resolved::Settled(WriteReply::Committed { revision, .. })) => {
+        let client = client.with_timeout(end - context.runtime.now());
+        let resolved = tokio::select! {
+            biased;
+            resolved = client.resolve(&token) => resolved.ok(),
+            () = run.next_signal() => {
+                end = context.runtime.now();
+                None
+            }
+        };
+        match resolved {
+            Some(Resolved::Settled(WriteReply::Committed { revision, .. })) => {
                 settled.committed += 1;
                 if let Some(watch_latency) = watch_latency {
                     watch_latency.answered(key, revision, context.runtime.now());
                 }
             }
-            Ok(Resolved::Settled(_)) => settled.rolled_back += 1,
-            Ok(Resolved::Unknowable(_)) => settled.unknowable += 1,
-            Err(_) => {
+            Some(Resolved::Settled(_)) => settled.rolled_back += 1,
+            Some(Resolved::Unknowable(_)) => settled.unknowable += 1,
+            None => {
                 settled.unresolved += 1;
                 note(format_args!(
                     "a write is still unknown. To settle it:\n  {}",
