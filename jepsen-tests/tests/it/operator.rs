@@ -51,3 +51,9 @@ fn the_cluster_survives_rare_accidents_of_its_operator() {
         passes_with(*seed, events);
     }
 }
+
+/// In this seed, the leader stops after it has made the node a learner, and before it has given it its vote.
+#[test]
+fn a_node_that_adds_itself_completes_an_interrupted_addition() {
+    passes_with(197, &["restores member/ everywhere", "has joined cluster"]);
+}
