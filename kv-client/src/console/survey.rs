@@ -72,6 +72,8 @@ impl<'a> Survey<'a> {
         let mut problems = Vec::new();
         for voter in &voters {
             if let Some(problem) = self.problem_of(voter, leader, learners) {
+                // The node at its address is then another one, so the problem would suggest a broken link.
+                let problem = unfinished_replacement(voter, roster).unwrap_or(problem);
                 problems.push(format!("{} ({}) {problem}", names(voter.id), voter.address));
             }
         }
@@ -203,6 +205,15 @@ impl<'a> Survey<'a> {
     fn statuses(&self) -> impl Iterator<Item = &'a Status> {
         self.0.iter().copied()
     }
+}
+
+/// Returns the predicate of a sentence if the node that replaces `voter` has no vote yet.
+fn unfinished_replacement(voter: &Member, roster: &Roster) -> Option<String> {
+    let successor = roster.of_node(voter.id)?.successor.filter(|node| *node != voter.id)?;
+    Some(format!(
+        "is being replaced by node {successor}, which has no vote yet: if that lasts, run `kv-client member replace {}`",
+        voter.id
+    ))
 }
 
 /// Returns a sentence if a member was added as a voter, and has no vote yet. Raft does not count it, but its operator does.

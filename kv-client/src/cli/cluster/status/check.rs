@@ -182,6 +182,21 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_replacement_names_the_command_that_completes_it() {
+        let mut leader = asked(1, Role::Leader, 2, &[1, 2, 3]).answer.unwrap();
+        leader.members[1].ack_age_ms = Some(40);
+        leader.members[2].ack_age_ms = None;
+        let mut roster = leader.roster();
+        roster.members[2].successor = Some(1_040);
+
+        let verdict = survey(&[]).judge(&leader, &roster, &[], &|id| format!("node {id}"));
+        assert_eq!(verdict.health, Health::Degraded);
+        for part in ["is being replaced by node 1040", "`kv-client member replace 3`"] {
+            assert!(verdict.reason.contains(part), "{}", verdict.reason);
+        }
+    }
+
+    #[test]
     fn a_recovered_node_beside_the_old_majority_is_a_second_history() {
         let mut recovered = asked(1, Role::Leader, 9, &[1]);
         recovered.answer.as_mut().unwrap().cluster = Some(2);
