@@ -181,10 +181,10 @@ def test_a_second_signal_ends_the_wait_of_bench_for_unknown_writes(dev: Dev) -> 
     bench = dev.start_bench("--clients=4", "--timeout=2s")
     followers, _ = dev.pause_followers()
 
-    bench.signal(signal.SIGINT)
-    bench.wait_for_output("resolving unknown writes")
+    # Two signals of one kind could arrive as one.
     waiting_since = time.monotonic()
     bench.signal(signal.SIGINT)
+    bench.signal(signal.SIGTERM)
     bench.wait_for_output("a write is still unknown")
     assert time.monotonic() - waiting_since < 20, "it has waited for its limit of 30 s"
     dev.signal(signal.SIGCONT, *followers)

@@ -114,11 +114,14 @@ impl Bench {
         let runtime = &context.runtime;
         let gets_percent = if self.gets { 100 } else { self.mix.unwrap_or(0) };
         let load = Arc::new(Load::new(run, gets_percent, self.value_size));
-        if gets_percent > 0
-            && let Err(why) = load.fill(&context.client, self.clients).await
-        {
-            let message = format!("cannot write the keys to read: {}", context.explain_reason(&why));
-            return context.fail(Exit::NotApplied, why.code(), message);
+        if gets_percent > 0 {
+            if context.format == Format::Simple && !context.quiet {
+                note(format_args!("writing {} keys below {} for the gets", run.keys, run.prefix));
+            }
+            if let Err(why) = load.fill(&context.client, self.clients).await {
+                let message = format!("cannot write the keys to read: {}", context.explain_reason(&why));
+                return context.fail(Exit::NotApplied, why.code(), message);
+            }
         }
         let first = if self.connections > 1 {
             let mut first = load.send_first(connections).await;
@@ -197,7 +200,7 @@ async fn clean(context: &Context, run: &Run) {
         let to = run.keys.min(from + CLEANED_KEYS);
         let part = KeyRange { from: run.key(from), to: Some(run.key(to)) };
         let delete = Transaction::default().then(Operation::Delete { keys: part });
-        if !matches!(client.commit(delete).await, CommitOutcome::Committed(_)) {
+        if !matches!(run.unless_hurried(client.commit(delete)).await, Some(CommitOutcome::Committed(_))) {
             note(format_args!(
                 "keys are left. To remove them:\n  {}",
                 context.line(&format!("delete --prefix {}", run.prefix))

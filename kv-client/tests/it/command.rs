@@ -326,6 +326,25 @@ async fn bench_has_connections_of_its_own_watches_and_a_rate() {
 }
 
 #[tokio::test]
+async fn bench_reports_no_more_than_its_rate() {
+    let bench = Real::start().run(&["bench", "--rate", "1", "--seconds", "1", "--output", "json"]).await;
+    assert!(bench.json()["ops_per_s"].as_f64().unwrap() <= 1.0, "{bench:?}");
+}
+
+#[tokio::test]
+async fn bench_that_is_interrupted_before_its_load_reports_no_impossible_usage() {
+    let real = Real::start_with_history();
+    let bench = real.begin(&["bench", "--gets", "--keys", "1000000"]);
+    real.until(|table| !table.keys().is_empty()).await;
+    let ended = interrupted(bench, "-INT").await;
+    assert!(ended.stderr.contains("writing 1000000 keys below bench/"), "{ended:?}");
+    let text = ended.text();
+    let own = text.lines().find(|line| line.starts_with("this command")).unwrap();
+    let percent = own.split_whitespace().last().unwrap();
+    assert!(percent == "-" || percent.parse::<f64>().unwrap() < 200.0, "{text}");
+}
+
+#[tokio::test]
 async fn bench_removes_only_its_own_keys_unless_they_are_kept() {
     let real = Real::start_with_history();
     real.run(&["put", "own", "1"]).await;

@@ -158,6 +158,8 @@ impl Phase {
                 Some(pace) => {
                     let due = pace.next();
                     if due >= end {
+                        // Otherwise the run would end with its last request, and report a higher rate.
+                        self.load.run.pause_until(end).await;
                         return;
                     }
                     if due <= runtime.now() {

@@ -163,7 +163,7 @@ impl Report {
     /// Returns sentences that explain the figures.
     pub(super) fn notes(&self) -> Vec<String> {
         let failure = self.failure.as_ref().map(|failure| format!("last failure: {failure}"));
-        let share = self.used.own_processor_ms.map_or(0.0, |ms| self.share(ms));
+        let share = self.used.own_percent.unwrap_or(0.0);
         let limit = (share >= BUSY_SHARE).then(|| {
             format!("this command used {share:.0} % of a core, all that it can use: the nodes may serve more")
         });
@@ -212,13 +212,13 @@ impl Report {
                 many => format!("{many:.1}"),
             })
         };
-        let share = |ms: Option<u64>| ms.map_or_else(missing, |ms| format!("{:.1}", self.share(ms)));
+        let share = |percent: Option<f64>| percent.map_or_else(missing, |percent| format!("{percent:.1}"));
         let whole = |ms: Option<u64>| ms.map_or_else(missing, |ms| ms.to_string());
         let nodes = self.used.nodes.iter().map(|node| {
             let NodeUsed { id, role, bytes_received, bytes_sent, processor_ms: time, .. } = node;
             let bytes = [*bytes_received, *bytes_sent, node.memory_bytes, node.memory_peak_bytes];
             let [received, sent, memory, peak] = bytes.map(mib);
-            row(&format!("{id} {role}"), [received, sent, whole(*time), share(*time), memory, peak])
+            row(&format!("{id} {role}"), [received, sent, whole(*time), share(node.percent), memory, peak])
         });
         let mut lines: Vec<_> = nodes.collect();
         if lines.is_empty() {
@@ -230,7 +230,7 @@ impl Report {
             let empty = String::new;
             lines.push(row(
                 "this command",
-                [empty(), empty(), whole(Some(own)), share(Some(own)), empty(), empty()],
+                [empty(), empty(), whole(Some(own)), share(self.used.own_percent), empty(), empty()],
             ));
         }
         if let Some(us) = self.processor_us_per_request {
@@ -240,11 +240,6 @@ impl Report {
             lines.push(format!("copies of each value that the nodes received: {copies:.1}"));
         }
         lines
-    }
-
-    /// Returns a processor time as a percentage of one core.
-    fn share(&self, ms: u64) -> f64 {
-        ms as f64 / 10.0 / self.seconds
     }
 }
 
@@ -284,6 +279,7 @@ mod tests {
             bytes_received: Some(99_999 << 20),
             bytes_sent: Some(99_999 << 20),
             processor_ms,
+            percent: processor_ms.map(|_| 9_999.9),
             memory_bytes: Some(99_999 << 20),
             memory_peak_bytes: None,
         }
@@ -320,7 +316,7 @@ mod tests {
                 missing: 999,
                 delay_us: latencies(),
             }),
-            used: Used { nodes, own_processor_ms: Some(950) },
+            used: Used { nodes, own_processor_ms: Some(950), own_percent: Some(95.0) },
             processor_us_per_request: Some(999.9),
             copies: Some(99.9),
         }
@@ -335,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_figure_that_a_node_does_not_tell_is_missing_not_zero() {
-        let used = Used { nodes: vec![node(1, Some(5)), node(2, None)], own_processor_ms: None };
+        let used = Used { nodes: vec![node(1, Some(5)), node(2, None)], ..Used::default() };
         assert_eq!(used.sum(|node| node.processor_ms), None);
         assert_eq!(used.sum(|node| node.bytes_sent), Some(2 * (99_999 << 20)));
         let text = report(used.nodes).text();

@@ -1,12 +1,13 @@
 //! State shared by all parts of a run: its clock, its keys, and whether it was stopped early.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::{Client, Outcome};
 use rpc_core::runtime::{Instant, Runtime};
 use rustix::process::Signal;
-use tokio::sync::{Notify, SetOnce};
+use tokio::sync::SetOnce;
 
 pub(super) struct Run {
     pub(super) runtime: Runtime,
@@ -17,7 +18,8 @@ pub(super) struct Run {
     has_written: AtomicBool,
     /// First signal that the run has received.
     stopped: SetOnce<Signal>,
-    signalled: Notify,
+    /// Set by a second signal.
+    hurried: SetOnce<()>,
 }
 
 impl Run {
@@ -35,7 +37,7 @@ impl Run {
             prefix,
             has_written: AtomicBool::new(false),
             stopped: SetOnce::new(),
-            signalled: Notify::new(),
+            hurried: SetOnce::new(),
         }
     }
 
@@ -58,11 +60,12 @@ impl Run {
         self.has_written.load(Ordering::Relaxed)
     }
 
-    /// Stops the run early.
+    /// Stops the run early, or hurries it if it is already stopped.
     pub(super) fn stop(&self, signal: Signal) {
-        // This may be called twice.
-        let _ = self.stopped.set(signal);
-        self.signalled.notify_waiters();
+        if self.stopped.set(signal).is_err() {
+            // There may be a third signal.
+            let _ = self.hurried.set(());
+        }
     }
 
     /// Returns the signal that has stopped the run.
@@ -70,9 +73,18 @@ impl Run {
         self.stopped.get().copied()
     }
 
-    /// Waits for a new signal, even if the run is already stopped.
-    pub(super) async fn next_signal(&self) {
-        self.signalled.notified().await;
+    /// Returns the output of `work`, unless that is slow after a second signal. Work that is quick still completes,
+    /// because programs such as `timeout` send each signal twice.
+    pub(super) async fn unless_hurried<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let patience = async {
+            self.hurried.wait().await;
+            self.runtime.sleep(HURRIED_TIME_MAX).await;
+        };
+        tokio::select! {
+            biased;
+            output = work => Some(output),
+            () = patience => None,
+        }
     }
 
     pub(super) fn is_stopped(&self) -> bool {
@@ -84,3 +96,6 @@ impl Run {
         self.runtime.timeout_at(end, self.stopped.wait()).await.is_err()
     }
 }
+
+/// Time for which a request may keep a run waiting after a second signal.
+const HURRIED_TIME_MAX: Duration = Duration::from_secs(1);

@@ -26,7 +26,7 @@ impl Settled {
     }
 }
 
-/// Resolves writes. After the time limit or Ctrl-C, prints the commands that resolve the rest. Reports the
+/// Resolves writes. After the time limit or a second signal, prints the commands that resolve the rest. Reports the
 /// committed ones to `watch_latency`.
 pub(super) async fn settle(
     context: &Context,
@@ -42,15 +42,11 @@ pub(super) async fn settle(
     let mut end = context.runtime.now() + SETTLE_TIME;
     for Unknown { token, client, key } in unknown {
         let client = client.with_timeout(end - context.runtime.now());
-        let resolved = tokio::select! {
-            biased;
-            resolved = client.resolve(&token) => resolved.ok(),
-            () = run.next_signal() => {
-                end = context.runtime.now();
-                None
-            }
-        };
-        match resolved {
+        let resolved = run.unless_hurried(client.resolve(&token)).await;
+        if resolved.is_none() {
+            end = context.runtime.now();
+        }
+        match resolved.and_then(Result::ok) {
             Some(Resolved::Settled(WriteReply::Committed { revision, .. })) => {
                 settled.committed += 1;
                 if let Some(watch_latency) = watch_latency {

@@ -14,6 +14,8 @@ use crate::cli::common::nodes::{self, NodeAnswer};
 pub(super) struct UsageSample {
     nodes: Vec<NodeAnswer<Status>>,
     own: Option<Usage>,
+    /// Time at which `own` was read.
+    own_at: Instant,
 }
 
 /// Resource usage between two moments.
@@ -22,6 +24,9 @@ pub(super) struct Used {
     pub(super) nodes: Vec<NodeUsed>,
     /// Processor time of this command.
     pub(super) own_processor_ms: Option<u64>,
+    /// The same as a percentage of one core.
+    #[serde(skip)]
+    pub(super) own_percent: Option<f64>,
 }
 
 /// Resource usage of one node. Fields are null if the node does not report them, or was restarted.
@@ -33,6 +38,9 @@ pub(super) struct NodeUsed {
     pub(super) bytes_received: Option<u64>,
     pub(super) bytes_sent: Option<u64>,
     pub(super) processor_ms: Option<u64>,
+    /// The same as a percentage of one core.
+    #[serde(skip)]
+    pub(super) percent: Option<f64>,
     /// Resident memory at the end.
     pub(super) memory_bytes: Option<u64>,
     /// Maximum resident memory since the start of the node.
@@ -41,7 +49,8 @@ pub(super) struct NodeUsed {
 
 /// Requests the counters of all nodes. Nodes that do not answer are missing.
 pub(super) async fn now(context: &Context) -> UsageSample {
-    UsageSample { nodes: nodes::find(context, STATUS_TIMEOUT).await, own: Usage::of_this_process() }
+    let nodes = nodes::find(context, STATUS_TIMEOUT).await;
+    UsageSample { nodes, own: Usage::of_this_process(), own_at: context.runtime.now() }
 }
 
 impl UsageSample {
@@ -51,7 +60,7 @@ impl UsageSample {
         let nodes = end.nodes.iter().filter_map(|node| {
             let status = node.answer.as_ref().ok()?;
             let begin = begins().find(|(begin, at)| is_same_process((*begin, *at), (status, node.at)));
-            Some(NodeUsed::new(node.name.clone(), status, begin.map(|(begin, _)| begin)))
+            Some(NodeUsed::new(node.name.clone(), status, begin.map(|(begin, at)| (begin, node.at - at))))
         });
         let mut nodes: Vec<_> = nodes.collect();
         // Without these, a failure would make the cluster look cheaper.
@@ -63,7 +72,9 @@ impl UsageSample {
             }
         }
         let own = self.own.zip(end.own).map(|(begin, end)| end.processor - begin.processor);
-        Used { nodes, own_processor_ms: own.map(|time| time.as_millis() as u64) }
+        let own_processor_ms = own.map(|time| time.as_millis() as u64);
+        let own_percent = own_processor_ms.and_then(|ms| percent(ms, end.own_at - self.own_at));
+        Used { nodes, own_processor_ms, own_percent }
     }
 }
 
@@ -75,8 +86,9 @@ impl Used {
 }
 
 impl NodeUsed {
-    fn new(address: String, end: &Status, begin: Option<&Status>) -> Self {
-        let used = |name| counter(end, name)?.checked_sub(counter(begin?, name)?);
+    /// `begin` is the node's earlier status, and the time that has passed since.
+    fn new(address: String, end: &Status, begin: Option<(&Status, Duration)>) -> Self {
+        let used = |name| counter(end, name)?.checked_sub(counter(begin?.0, name)?);
         Self {
             id: end.id,
             address,
@@ -84,6 +96,7 @@ impl NodeUsed {
             bytes_received: used("bytes_received"),
             bytes_sent: used("bytes_sent"),
             processor_ms: used("processor_ms"),
+            percent: used("processor_ms").zip(begin).and_then(|(ms, (_, passed))| percent(ms, passed)),
             memory_bytes: counter(end, "memory_bytes"),
             memory_peak_bytes: counter(end, "memory_peak_bytes"),
         }
@@ -98,10 +111,17 @@ impl NodeUsed {
             bytes_received: None,
             bytes_sent: None,
             processor_ms: None,
+            percent: None,
             memory_bytes: None,
             memory_peak_bytes: None,
         }
     }
+}
+
+/// Returns a processor time as a percentage of one core, unless it was measured too briefly to tell. `passed` is the time
+/// between the two samples, which is longer than the load.
+fn percent(processor_ms: u64, passed: Duration) -> Option<f64> {
+    (passed >= PERCENT_TIME_MIN).then(|| processor_ms as f64 / 10.0 / passed.as_secs_f64())
 }
 
 fn counter(status: &Status, name: &str) -> Option<u64> {
@@ -115,6 +135,8 @@ fn is_same_process(begin: (&Status, Instant), end: (&Status, Instant)) -> bool {
     is_same_node && passed >= Duration::from_millis(begin.0.uptime_ms) + (end.1 - begin.1)
 }
 
+/// Minimum time for a percentage. The kernel counts processor time in steps of up to 10 ms.
+const PERCENT_TIME_MIN: Duration = Duration::from_millis(100);
 /// Timeout for the status of all nodes.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum error in the time of an answer, which is the maximum time that the answer may take.
