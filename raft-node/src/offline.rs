@@ -33,8 +33,8 @@ use crate::snapshot::{self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotRe
 use crate::state::any_machine::{AnyHost, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
-use crate::storage::ancestry::{Ancestry, Predecessor, Source};
-use crate::storage::history::History;
+use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};
+use crate::storage::history::{Evidence, History};
 use crate::storage::identity::{Departure, Home, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
 use crate::storage::{StartError, Storage};
@@ -180,6 +180,7 @@ pub async fn history(
         log_end: head.last_applied.filter(|_| !has_forked),
         revision: head.revision(),
         has_unapplied: false,
+        evidence: Evidence::Contents(host.contents().map_err(StartError::from_io)?),
     })
 }
 
@@ -359,7 +360,7 @@ async fn restore_input(
 ) -> Result<Founded, StartError> {
     let host = empty(runtime, disk, machine)?;
     host.snapshots.load(snapshot.into()).await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, &[], true).await.map_err(StartError::from_io)
+    establish(runtime, disk, host, founder, &[], Basis::Snapshot).await.map_err(StartError::from_io)
 }
 
 /// Initializes an empty disk for the founder of a new cluster, with the rows that `machine` makes of these
@@ -432,7 +433,7 @@ impl<'a> Importer<'a> {
         // The id of a member is made of the index of an entry. These entries change nothing.
         self.apply_orders(awaited.iter().map(|_| Ok(Order::Retain(None)))).await?;
         let Self { runtime, disk, founder, host } = self;
-        establish(runtime, disk, host, founder, awaited, false).await.map_err(StartError::from_io)
+        establish(runtime, disk, host, founder, awaited, Basis::Import).await.map_err(StartError::from_io)
     }
 
     async fn apply_orders(
@@ -471,11 +472,10 @@ pub async fn recover<S: StateMachine>(
         apply(&mut host, &old.log, old.log.bounds().committed_end()).await?;
         let committed = host.applied().revision;
         apply(&mut host, &old.log, u64::MAX).await?;
-        // If there are further changes, the lost members may have given their revisions to others.
-        Ok(host.applied().revision == committed)
+        Ok(Basis::Log { uncommitted_count: host.applied().revision - committed })
     };
-    let keeps_history = copied.await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, &[], keeps_history).await.map_err(StartError::from_io)
+    let basis = copied.await.map_err(StartError::from_io)?;
+    establish(runtime, disk, host, founder, &[], basis).await.map_err(StartError::from_io)
 }
 
 /// Copies the state of `old` to the empty `host`, which is on `disk`.
@@ -483,6 +483,19 @@ async fn copy_state(old: &AnyHost, host: &AnyHost, disk: &Disk) -> io::Result<()
     let file = old.snapshots.cut()?.write(&disk.files).await?;
     host.snapshots.load(file.clone().into()).await?;
     disk.files.remove(&file.offer().name)
+}
+
+/// Data from which a new cluster is made.
+#[derive(Clone, Copy)]
+enum Basis {
+    Snapshot,
+    Import,
+    /// The whole log of a member, whose last revisions may not be known to be committed.
+    Log {
+        uncommitted_count: u64,
+    },
+    /// What was left of a damaged disk.
+    Salvage,
 }
 
 /// Turns the state in `host` into that of a new cluster, and the disk into that of its founder. Both are
@@ -493,16 +506,23 @@ async fn establish(
     host: AnyHost,
     founder: &Founder,
     awaited: &[String],
-    keeps_history: bool,
+    basis: Basis,
 ) -> io::Result<Founded> {
     let cluster = runtime.random_u128();
     let mut identity = Identity::draw(runtime, founder.id);
     identity.cluster = Some(cluster);
     let member = Member { incarnation: identity.incarnation, address: founder.address.clone() };
     let before = host.head();
+    let contents = host.contents()?;
+    let inherited = match basis {
+        Basis::Snapshot | Basis::Import => Some(Inherited { contents, uncommitted_count: 0 }),
+        Basis::Log { uncommitted_count } => Some(Inherited { contents, uncommitted_count }),
+        Basis::Salvage => None,
+    };
     let step = revisions_to_skip(before.revision(), runtime.wall_ms());
     let last = host.establish_anew(cluster, step, (founder.id, member), awaited)?;
-    if !keeps_history {
+    // The lost members may have given uncommitted revisions to other changes.
+    if !matches!(basis, Basis::Snapshot | Basis::Log { uncommitted_count: 0 }) {
         host.forget_history()?;
     }
     // The sessions are gone by now, so the hash covers only what the new cluster has.
@@ -514,6 +534,7 @@ async fn establish(
         revision: after.revision(),
         rows_hash: after.rows_hash,
         predecessor: None,
+        inherited,
     });
     identity.transit = Some(Transit::Restored(Restore::default()));
 

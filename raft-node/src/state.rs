@@ -5,6 +5,7 @@
 pub(crate) mod any_machine;
 pub(crate) mod client_command;
 pub(crate) mod cluster_size;
+pub(crate) mod contents;
 pub(crate) mod damage;
 pub(crate) mod entry;
 pub(crate) mod hash;

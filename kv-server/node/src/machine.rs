@@ -8,7 +8,7 @@
 //! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
 //! - commands: `native_txn`, `etcd_txn` and `compaction`
 //! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
-//! - whole states: `export`, `import` and `replay`
+//! - whole states: `export`, `import`, `replay`, and the digest of their `unversioned` rows
 
 use std::io;
 
@@ -45,6 +45,7 @@ pub(crate) mod replay;
 pub(crate) mod rights;
 pub(crate) mod sender;
 pub(crate) mod token_ends;
+mod unversioned;
 pub(crate) mod walk;
 
 /// Maximum size of a key in bytes; the minimum is one byte. Part of the log format: a command beyond it is
@@ -401,6 +402,10 @@ impl StateMachine for KvMachine {
             return Ok(None);
         }
         if lease::may_be_emptied(rows)? { Ok(Some(0)) } else { lease::next_end(rows) }
+    }
+
+    fn unversioned_digest(&self, rows: &dyn VersionsRead) -> io::Result<u64> {
+        unversioned::digest(rows)
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {

@@ -26,7 +26,7 @@
 //! | | a committed change of the members that its own log contradicts | leave |
 //! | | a member with other committed entries, which has the quorum or shows that this folder is an older copy | leave |
 //! | | a takeover or a restore beside which it is an upstart | answer no client, also after a restart, and leave once that serves |
-//! | | a successor that serves all its writes and more; or nothing of one that has superseded it before | refuse |
+//! | | a successor that provably serves all its changes and more; or nothing of one that has superseded it before | refuse |
 //! | | a stronger rival with a quorum; as a lone founder without writes, any claim | leave |
 //! | | without a leader: another cluster at most members' addresses, or its restored successor at one | refuse |
 //! | | without a leader: another cluster at one member's address | wait, and answer no reads |
@@ -39,6 +39,8 @@
 //! - **Rivals** are two clusters whose nodes list each other, or of which one claims all voters of the other.
 //!   Both compute the same order: a successor that has grown wins, then the claimant, then the one with
 //!   writes, the restored one, and the larger one.
+//! - **Proof of inclusion.** Changes of users, roles and leases take no revision. So a restore records a fingerprint of its
+//!   state, and a member of the source cluster reports its own once it has heard of that restore.
 //! - **An upstart** has begun at the address of a member of a takeover or a restore, without that data: its
 //!   volume was not mounted, or had an old copy (`rival_cluster`).
 //! - **Forks of one cluster.** An introduction has the position and a digest of the last entry and the last

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::consensus::old_copy::{LogPosition, MemberRecords, Progress, Voters};
 use crate::consensus::witness::Witness;
+use crate::state::contents::Contents;
 use crate::storage::ancestry::Ancestry;
 use crate::storage::identity::NodeName;
 
@@ -74,6 +75,15 @@ pub(crate) struct NodeInfo {
     /// The node decides between rival clusters by their histories. Version 0.1.3 and earlier ones do not.
     #[serde(rename = "h", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) compares_histories: bool,
+    /// The node takes revisions for no proof that a restored cluster has all changes. Version 0.1.4 and earlier ones do.
+    #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) compares_contents: bool,
+    /// Another member of its cluster does not compare contents. All members must decide alike, so this one does not either.
+    #[serde(rename = "j", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_earlier_mate: bool,
+    /// Fingerprint of its state, once it has heard of a cluster that was restored from its revision or a later one.
+    #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) contents: Option<Contents>,
     /// The node's folder holds data that was set aside.
     #[serde(rename = "u", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_set_aside: bool,

@@ -44,14 +44,14 @@ impl Lifecycle {
     }
 
     fn raft_facts(&self, running: &Running) -> RaftFacts {
-        let was_led =
-            matches!(self.age(self.host.applied().index()), Age::AtMost(age) if age <= ELECTION_TIME_MAX);
+        let age = self.age(self.host.applied().index());
         let metrics = running.metrics.borrow_watched();
         let membership = &metrics.membership_config;
         let leads_alone =
             metrics.state == ServerState::Leader && membership.voter_ids().eq([running.name.id]);
         RaftFacts {
-            was_led,
+            was_led: matches!(age, Age::AtMost(age) if age <= ELECTION_TIME_MAX),
+            has_served: matches!(age, Age::AtMost(_)),
             leads_alone_since: membership.log_id().filter(|_| leads_alone).map(|id| id.index),
         }
     }

@@ -10,6 +10,7 @@ use super::{Lifecycle, Running};
 use crate::consensus::decision::report::{Report, Via};
 use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::{LogPosition, MemberRecords, Voter, Voters};
+use crate::state::head::StateHead;
 use crate::state::registry::Registration;
 use crate::storage::identity::{Identity, NodeName, Transit};
 use crate::types::Member;
@@ -79,6 +80,10 @@ impl Lifecycle {
             is_growing: identity.transit == Some(Transit::Growing),
             is_old_copy: !self.contacts.is_whole(),
             compares_histories: true,
+            compares_contents: true,
+            has_earlier_mate: self.has_earlier_mate(&head),
+            // A failed read has been reported as damage.
+            contents: self.knows_descendant(&head, other).then(|| self.host.contents().ok()).flatten(),
             has_set_aside: self.settings.has_set_aside,
             known_cluster: known.map(|known| known.cluster),
             ancestry: identity.ancestry.clone(),
@@ -93,6 +98,27 @@ impl Lifecycle {
             has_writes: self.has_writes(identity),
             serves: !has_departed && !self.is_rival_cluster() && self.hears_leader(),
         }
+    }
+
+    /// Returns whether another member was last heard with a version that does not compare contents.
+    fn has_earlier_mate(&self, head: &StateHead) -> bool {
+        let is_member = |peer: &Report| {
+            let member = head.membership.get_node(&peer.name.id);
+            member.is_some_and(|member| member.incarnation == peer.name.incarnation)
+        };
+        self.lock().reports.all().iter().any(|peer| is_member(peer) && !peer.info.compares_contents)
+    }
+
+    /// Returns whether `other`, or a node that was heard before, was restored from a state that may include this one.
+    /// Only then is the fingerprint worth its cost.
+    fn knows_descendant(&self, head: &StateHead, other: Option<&Introduction>) -> bool {
+        let is_descendant = |info: &NodeInfo| {
+            let source = info.ancestry.as_ref().and_then(|ancestry| ancestry.source);
+            source.is_some_and(|source| source.cluster == head.cluster && source.revision >= head.revision())
+        };
+        head.cluster.is_some()
+            && (other.and_then(|other| other.info.as_deref()).is_some_and(is_descendant)
+                || self.lock().reports.all().iter().any(|peer| is_descendant(&peer.info)))
     }
 
     /// Returns whether clients may have changed the state since the cluster began.

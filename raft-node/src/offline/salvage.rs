@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rpc_core::runtime::Runtime;
 
-use super::{Founded, Founder, apply, copy_state, empty, establish};
+use super::{Basis, Founded, Founder, apply, copy_state, empty, establish};
 use crate::disk::{self, Disk};
 use crate::host::{DamagedRow, Host, HostConfig, Items, LostVersion, StoredRows};
 use crate::machine::StateMachine;
@@ -65,7 +65,7 @@ pub async fn salvage(
         rows.sort_unstable();
         rows.dedup();
         host.remove_lost(&rows)?;
-        let founded = establish(runtime, disk, host, founder, &[], false).await?;
+        let founded = establish(runtime, disk, host, founder, &[], Basis::Salvage).await?;
         Ok((founded, Losses { rows, versions }))
     };
     salvaged.await.map_err(StartError::from_io)

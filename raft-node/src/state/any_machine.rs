@@ -49,6 +49,10 @@ impl StateMachine for AnyMachine {
         self.0.due_ms(rows)
     }
 
+    fn unversioned_digest(&self, rows: &dyn VersionsRead) -> io::Result<u64> {
+        self.0.unversioned_digest(rows)
+    }
+
     fn history_limits(&self) -> HistoryLimits {
         self.0.history_limits()
     }

@@ -13,6 +13,7 @@ mod cut;
 mod export;
 mod forget;
 mod held_export;
+mod last_write;
 mod marks;
 mod offline;
 mod pinned;

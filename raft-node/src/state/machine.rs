@@ -61,6 +61,13 @@ pub trait StateMachine: Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Returns a digest of what commands have written without taking a revision. It leaves out what only time changes. Its
+    /// result is kept until the next [`VersionedRows::note`].
+    #[doc(hidden)]
+    fn unversioned_digest(&self, _rows: &dyn VersionsRead) -> io::Result<u64> {
+        Ok(0)
+    }
+
     /// Returns the limits of the history. Only tests change them.
     #[doc(hidden)]
     fn history_limits(&self) -> HistoryLimits {

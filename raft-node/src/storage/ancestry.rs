@@ -5,6 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::state::contents::Contents;
+
 /// Beginning of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestry {
@@ -23,6 +25,19 @@ pub struct Ancestry {
     /// Set if the cluster has taken over from a running one of etcd.
     #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub(crate) predecessor: Option<Predecessor>,
+    /// `None` if the cluster was founded empty, salvaged, or restored by version 0.1.4 or an earlier one.
+    #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) inherited: Option<Inherited>,
+}
+
+/// Changes of the [`Source`] with which a restored cluster began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Inherited {
+    #[serde(rename = "c")]
+    pub(crate) contents: Contents,
+    /// Number of its last revisions that were not known to be committed. The other members may have given them to other writes.
+    #[serde(rename = "u")]
+    pub(crate) uncommitted_count: u64,
 }
 
 /// State from which a cluster was restored.
@@ -80,7 +95,7 @@ impl Predecessor {
 impl Ancestry {
     /// Returns the ancestry of a cluster that begins empty.
     pub(crate) fn founded(token: Option<String>) -> Self {
-        Self { source: None, token, revision: 1, rows_hash: 0, predecessor: None }
+        Self { source: None, token, revision: 1, rows_hash: 0, predecessor: None, inherited: None }
     }
 
     /// Returns whether a state is no longer the one with which the cluster began.

@@ -2,7 +2,8 @@
 
 use openraft::impls::leader_id_adv::LeaderId;
 
-use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+use crate::state::contents::Contents;
+use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};
 use crate::types::LogId;
 
 /// Lineage and position of a state: a member's, one that was set aside, or an import of etcd's.
@@ -19,6 +20,18 @@ pub struct History {
     pub(crate) revision: u64,
     /// The log may have writes beyond `revision`.
     pub(crate) has_unapplied: bool,
+    pub(crate) evidence: Evidence,
+}
+
+/// Basis on which a restored cluster counts as having all changes of a state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Evidence {
+    /// Its revision alone, as in version 0.1.4. That misses the changes of users, roles and leases.
+    Revision,
+    /// Its revision and this fingerprint.
+    Contents(Contents),
+    /// None, because the fingerprint is not known.
+    Missing,
 }
 
 /// Relation of one state to another.
@@ -43,6 +56,7 @@ impl History {
         log_end: None,
         revision: 0,
         has_unapplied: false,
+        evidence: Evidence::Missing,
     };
 
     /// Returns a state that was not read, so it may have any writes. It is only known to include `source`.
@@ -88,7 +102,7 @@ impl History {
             // This is Raft's rule for elections: the newer log has all that the other one has committed.
             return older.log_end.is_some() && self.log_end >= older.log_end;
         }
-        if !older.has_unapplied && self.began_after(older.cluster, older.revision) {
+        if !older.has_unapplied && self.began_after(older.cluster, older.revision) && self.began_with(older) {
             return true;
         }
 
@@ -103,6 +117,26 @@ impl History {
             || continues_etcd
             || is_origin && self.revision >= source.revision
             || self.began_after(source.cluster, source.revision)
+    }
+
+    /// Returns whether this cluster, which [began after](Self::began_after) the revision of `older`, began with all its changes.
+    fn began_with(&self, older: &Self) -> bool {
+        let contents = match older.evidence {
+            Evidence::Revision => return true,
+            Evidence::Contents(contents) => contents,
+            Evidence::Missing => return false,
+        };
+        let Some(Ancestry { source: Some(source), inherited: Some(inherited), .. }) = &self.ancestry else {
+            return false;
+        };
+        let Inherited { contents: own, uncommitted_count } = inherited;
+
+        let has_keys = match (own.last_write, contents.last_write) {
+            // One leader has made both writes, so they are in one log.
+            (Some(own), Some(other)) if own.digest == other.digest => other.index <= own.index,
+            _ => older.revision <= source.revision.saturating_sub(*uncommitted_count),
+        };
+        has_keys && own.digest == contents.digest
     }
 
     /// Returns whether this cluster was restored from `cluster` at `revision` or later.

@@ -8,9 +8,9 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 use kv_backup::{KeyVersion, Record};
-use raft_node::machine::{ApplyContext, Moment, Rows, StateMachine, Version, VersionedRows};
+use raft_node::machine::{ApplyContext, Moment, Rows, StateMachine, Version, VersionedRows, VersionsRead};
 
-use super::{auth, keys, lease, row_key};
+use super::{auth, keys, lease, row_key, unversioned};
 
 /// State machine that applies the records of a backup.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +40,10 @@ pub(crate) fn commands(
 impl StateMachine for Replay {
     fn apply(&self, _: &ApplyContext, _: &mut dyn Rows, _: &Bytes) -> io::Result<Bytes> {
         Err(io::Error::other("a replay begins at the highest format level"))
+    }
+
+    fn unversioned_digest(&self, rows: &dyn VersionsRead) -> io::Result<u64> {
+        unversioned::digest(rows)
     }
 
     fn apply_versioned(

@@ -69,6 +69,8 @@ pub(crate) struct Facts<'a> {
 pub(crate) struct RaftFacts {
     /// The node has had a leader so recently that an election may explain why it has none now.
     pub(crate) was_led: bool,
+    /// The node has had a leader at any time since its start.
+    pub(crate) has_served: bool,
     /// Index of the newest membership in the log, if the node leads as its only voter.
     pub(crate) leads_alone_since: Option<u64>,
 }

@@ -96,6 +96,17 @@ fn has_overtaken(new: &Report, old: &Report) -> bool {
     is_descendant && is_certain && old.member_at(new.place()).is_some() && is_agreed_newer(new, old)
 }
 
+/// Returns whether `new` may have overtaken `old`, whose report was made before it knew of `new`. Its next one settles that.
+fn awaits_contents(new: &Report, old: &Report) -> bool {
+    let is_asked_for = new.compares_contents() && old.compares_contents();
+    let is_descendant =
+        new.source().is_some_and(|it| it.cluster == old.cluster && it.revision >= old.info.revision);
+    is_asked_for
+        && is_descendant
+        && old.info.contents.is_none()
+        && new.compare_revisions(old) == Relation::Newer
+}
+
 /// Returns whether both nodes take the state of `node` for the newer one. If only one of them decided by that, both might serve on.
 fn is_agreed_newer(node: &Report, rival: &Report) -> bool {
     node.info.compares_histories && rival.info.compares_histories && node.compare(rival) == Relation::Newer
@@ -191,7 +202,7 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
 
     // Where one side has all writes, no quorum and no size counts. A member that serves speaks for one that catches up.
     let speaker = facts.peers_of(peer.cluster).find(|it| it.info.serves && !peer.info.serves).unwrap_or(peer);
-    if has_overtaken(own, speaker) {
+    if has_overtaken(own, speaker) || awaits_contents(own, speaker) {
         return None;
     }
     if has_overtaken(peer, own) && peer.info.serves && own.info.serves {
@@ -224,7 +235,17 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     // Other members may be about to report that the cluster still serves.
     let has_heard_all =
         facts.waited >= PATIENCE || facts.peers_of(own.cluster).count() + 2 >= own.info.membership.len();
-    (is_superseded && has_heard_all && !is_in_service(facts)).then(superseded)
+    (is_superseded && has_heard_all && !is_in_service(facts) && !may_serve_again(facts, peer))
+        .then(superseded)
+}
+
+/// Returns whether this node has served, and may only be back from a pause or a partition, in which it missed `peer` too.
+fn may_serve_again(facts: &Facts<'_>, peer: &Report) -> bool {
+    let own = &facts.own;
+    let runs = |name| name == own.name || facts.peers_of(own.cluster).any(|mate| mate.name == name);
+    let has_majority = own.voters().filter(|voter| runs(voter.name)).count() > own.voters().count() / 2;
+    let awaits_mates = own.heard - peer.first_heard < MATES_PATIENCE;
+    facts.raft.is_some_and(|raft| raft.has_served) && (has_majority || awaits_mates)
 }
 
 /// Ends this node's `cluster` in favour of the cluster of `peer`.
@@ -300,6 +321,8 @@ struct Strength {
     /// The rival's node has the address of one of its members, so that node came later.
     has_claim: bool,
     is_newer: bool,
+    /// It has several voters, and the rival was restored from it. That counts only if both compare contents.
+    is_source_quorum: bool,
     // The rest breaks the tie between states that are the same or have diverged, and decides beside an earlier release.
     has_writes: bool,
     is_restored: bool,
@@ -313,6 +336,10 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
         is_grown_successor: succeeds(node, rival) && voter_count > 1,
         has_claim,
         is_newer: is_agreed_newer(node, rival),
+        is_source_quorum: succeeds(rival, node)
+            && voter_count > 1
+            && node.compares_contents()
+            && rival.compares_contents(),
         has_writes: node.info.has_writes,
         is_restored: node.source().is_some(),
         voter_count,
@@ -324,3 +351,5 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
 const PATIENCE: Duration = Duration::from_millis(500);
 /// Time that a superseded node waits for the members of its successor.
 const SUCCESSOR_PATIENCE: Duration = Duration::from_secs(2);
+/// Time that a running member waits for the answers of the others after it has heard of a successor. It asks every second.
+const MATES_PATIENCE: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use rpc_core::runtime::Instant;
 use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::Voter;
 use crate::storage::ancestry::{Predecessor, Source};
-use crate::storage::history::{History, Relation};
+use crate::storage::history::{Evidence, History, Relation};
 use crate::storage::identity::NodeName;
 
 /// Way in which an introduction has arrived.
@@ -39,6 +39,8 @@ pub(crate) struct Report {
     pub(crate) calls_you: Option<NodeName>,
     pub(crate) answered_at: Vec<String>,
     pub(crate) heard: Instant,
+    /// Time of the first report of this process.
+    pub(crate) first_heard: Instant,
 }
 
 impl Report {
@@ -69,12 +71,29 @@ impl Report {
             calls_you: None,
             answered_at: Vec::new(),
             heard,
+            first_heard: heard,
         }
     }
 
     /// Returns how the node's state relates to that of `other`.
     pub(super) fn compare(&self, other: &Self) -> Relation {
-        self.history().compare(&other.history())
+        // Both nodes must reach the same result, so the earlier version sets the rule.
+        if self.compares_contents() && other.compares_contents() {
+            self.history().compare(&other.history())
+        } else {
+            self.compare_revisions(other)
+        }
+    }
+
+    /// As [`Report::compare`], blind to changes that take no revision.
+    pub(super) fn compare_revisions(&self, other: &Self) -> Relation {
+        let history = |node: &Self| History { evidence: Evidence::Revision, ..node.history() };
+        history(self).compare(&history(other))
+    }
+
+    /// Returns whether all members of the node's cluster compare contents.
+    pub(super) fn compares_contents(&self) -> bool {
+        self.info.compares_contents && !self.info.has_earlier_mate
     }
 
     /// Returns a node whose state is older than that of none of the others.
@@ -96,6 +115,7 @@ impl Report {
             revision: info.revision,
             // A cluster that serves applies its entries in a moment, and often has a tick in flight.
             has_unapplied: self.is_terse || log_end > info.applied && !info.serves,
+            evidence: info.contents.map_or(Evidence::Missing, Evidence::Contents),
         }
     }
 
@@ -190,6 +210,7 @@ impl Reports {
             known.name.incarnation == report.name.incarnation && known.info.process == report.info.process
         };
         if let Some(known) = self.0.iter().position(is_same).map(|index| self.0.remove(index)) {
+            report.first_heard = known.first_heard;
             report.answered_at = known.answered_at;
             report.calls_you = known.calls_you;
             report.info.is_apart |= known.info.is_apart;

@@ -1,5 +1,7 @@
 //! The decision, case by case. Node N has the address `nN`.
 
+mod exhaustive;
+
 use std::time::Duration;
 
 use rpc_core::runtime::Instant;
@@ -37,6 +39,7 @@ fn empty(number: u64, list: &[u64]) -> Report {
         calls_you: None,
         answered_at: vec![address(number)],
         heard: Instant::default(),
+        first_heard: Instant::default(),
     }
 }
 
@@ -119,7 +122,11 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         waited: Duration::from_secs(10),
         is_searching: false,
         has_given_up: false,
-        raft: own.cluster.map(|_| RaftFacts { was_led: own.info.serves, leads_alone_since: None }),
+        raft: own.cluster.map(|_| RaftFacts {
+            was_led: own.info.serves,
+            has_served: own.info.serves,
+            leads_alone_since: None,
+        }),
     };
     change(&mut facts);
     decide(&facts)

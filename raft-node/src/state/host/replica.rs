@@ -6,6 +6,7 @@ pub(super) mod state_lock;
 
 use std::io;
 use std::mem;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use super::rows::row::{
     encode_head, key_of,
 };
 use super::rows::tree::{BATCH_ROWS_MAX, Tree};
+use super::rows::version_row::{VersionRow, version_key};
 use super::versions::Versions;
 use super::waiting::history::{History, RowChange};
 use super::{Applied, HostConfig, SessionsSummary};
@@ -44,6 +46,10 @@ pub(crate) struct Replica {
     pub(super) row_changes: Vec<RowChange>,
     pub(super) history: History,
     pub(super) notes: Notes,
+    /// `None` if the last revision has left no row. It is no part of the replicated state.
+    pub(super) last_write: Option<LastWrite>,
+    /// Last result of the machine's `unversioned_digest`, until the next note.
+    pub(super) unversioned_digest: OnceLock<u64>,
     /// Watermark and sessions at the end of the last round.
     pub(super) applied: Applied,
     pub(super) sessions: SessionsSummary,
@@ -55,6 +61,26 @@ pub(crate) struct Replica {
     /// A round has begun and not ended. If that is seen from outside, an entry has failed, and only a part of
     /// its changes may be there.
     pub(super) is_torn: bool,
+}
+
+/// Log entry that has made the last revision.
+#[derive(Clone, Copy)]
+pub(super) struct LastWrite {
+    pub(super) index: u64,
+    /// Wall clock of its leader in milliseconds since the Unix epoch, or 0.
+    pub(super) wall_ms: u64,
+}
+
+impl LastWrite {
+    /// Finds it among the saved rows. Damage is left to the readers that need the row.
+    fn read(tree: &Tree, revision: u64) -> Option<Self> {
+        let from = version_key(CLASS_VERSION, revision, &[]);
+        let to = version_key(CLASS_VERSION, revision.checked_add(1)?, &[]);
+        let (key, item) = tree.stored(&from, &to, 1).ok()?.pop()?;
+        let (row, value) = tree.decode_unreported(&key, item).ok()?;
+        let (version, _) = VersionRow::decode(&key, &value).ok()?;
+        Some(Self { index: row.origin().index, wall_ms: version.wall_ms })
+    }
 }
 
 /// State of a snapshot.
@@ -143,6 +169,8 @@ impl Replica {
         table: &Sessions,
     ) -> io::Result<Self> {
         let mut replica = Self {
+            last_write: LastWrite::read(&tree, head.revision()),
+            unversioned_digest: OnceLock::new(),
             tree,
             versions,
             pinned,

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use self::command::CommandBytes;
 use self::stored::Part;
-use super::replica::Replica;
+use super::replica::{LastWrite, Replica};
 use super::rows::loads::Loads;
 use super::rows::notes::Note;
 use super::rows::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, key_of};
@@ -85,6 +85,9 @@ impl<'a> View<&'a mut Replica> {
         };
         let done = command(&mut view)?;
         view.end_revision();
+        if view.replica.head.timeline.is_some_and(|before| before.revision != view.timeline.revision) {
+            view.replica.last_write = Some(LastWrite { index, wall_ms: moment.wall_ms });
+        }
         view.replica.head.timeline.iter_mut().for_each(|timeline| *timeline = view.timeline);
         Ok(done)
     }
@@ -385,6 +388,7 @@ impl VersionedRows for View<&mut Replica> {
     }
 
     fn note(&mut self, content: Bytes) {
+        self.replica.unversioned_digest.take();
         self.replica.notes.add(Note {
             index: self.origin.index,
             revision: self.timeline.revision,
