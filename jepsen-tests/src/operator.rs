@@ -30,7 +30,7 @@ mod standby;
 mod state;
 mod swaps;
 mod target;
-mod volume;
+pub(crate) mod volume;
 
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::World;

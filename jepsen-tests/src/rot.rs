@@ -1,10 +1,11 @@
 //! Simulation of bit rot, together with power cuts and partitions.
 //!
 //! In most episodes, each member loses another value, and one kind of reader finds that. No node may stop for it. In the others,
-//! one member has a flipped bit in any file, or loses files: it must then be intact again, or stop and be rebuilt. At the end, a
-//! value loses all its copies, and a salvage must save the rest.
+//! one member has a flipped bit in any file, or loses files: it must then be intact again, or rebuild itself, through further
+//! power cuts and partitions. At the end, a value loses all its copies: no node may give its data up, and a salvage must save the rest.
 
 mod nodes;
+mod process;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::Client;
 use kv_client::api::{Consistency, GetRequest};
+use kv_server::folder::{Volume, names};
 use kv_server::offline;
 use raft_node::offline::Founder;
 use rpc_core::random::SeededRandom;
@@ -19,6 +21,7 @@ use rpc_core::sim::World;
 
 pub(crate) use self::nodes::NODES;
 use self::nodes::{Nodes, PATIENCE, address};
+use crate::operator::volume::{Mishap, Trap};
 use crate::plan::FaultKind;
 use crate::runner::{Coverage, Run};
 use crate::workload::{KeyWrite, Recorder};
@@ -96,6 +99,7 @@ impl Story {
         while !finders.is_empty() {
             let finder = finders.swap_remove(self.random.below(finders.len() as u64) as usize);
             self.lose_values(finder).await.map_err(|why| format!("{finder:?}: {why}"))?;
+            self.check_rebuilds().await?;
             if finders.len().is_multiple_of(3) {
                 self.flip_anywhere().await?;
             }
@@ -162,7 +166,7 @@ impl Story {
             // The bytes before a large value may be those of its neighbour.
             let lead = if finder == Finder::Scrubber && self.values[key].len() == SMALL { lead } else { 0 };
             self.note(format!("{} bytes of {key} on node {node}, for {finder:?}", mask.len()));
-            self.nodes.disks[node].rot_at(&marker(key), lead, mask);
+            self.nodes.disk(*node)?.rot_at(&marker(key), lead, mask);
         }
         if self.pick(&[false, true]) {
             let node = self.pick(&NODES);
@@ -199,7 +203,7 @@ impl Story {
                 let deadline = self.nodes.deadline(node);
                 let first = server.node().backup(deadline).await.map_err(text)?.offer;
                 let end = server.node().read_backup(&first.name, first.size - 16, 16).map_err(text)?;
-                self.nodes.disks[&node].rot_at(&end, 0, &[1]);
+                self.nodes.disk(node)?.rot_at(&end, 0, &[1]);
                 if server.node().backup(deadline).await.map_err(text)?.offer == first {
                     return Err(format!("node {node} offers a damaged snapshot"));
                 }
@@ -220,20 +224,34 @@ impl Story {
             self.nodes.crash(node);
         }
         for node in NODES.into_iter().chain([self.pick(&NODES)]) {
-            self.nodes.crash(node);
-            self.nodes.start(node);
+            self.nodes.restart(node);
             let pause_ms = self.pick(&[0, 2, 10, 300]);
             self.nodes.clock.sleep(Duration::from_millis(pause_ms)).await;
         }
-        let Err(why) = self.nodes.agree().await else { return Ok(()) };
-        let node = NODES.into_iter().find(|node| self.has_lost_last_copy_of_entry(*node)).ok_or(why)?;
-        self.note(format!("node {node} had the last copy of a damaged log entry"));
-        self.nodes.rebuild(node).await
+        self.nodes.agree().await
     }
 
-    /// Returns whether a node has refused to start for a log entry that all others have purged, so that none can repair it.
-    fn has_lost_last_copy_of_entry(&self, node: u64) -> bool {
-        let Some(index) = self.nodes.server(node).err().as_deref().and_then(entry_in) else { return false };
+    /// Checks that no node has set its data aside for damage that another one could have repaired.
+    async fn check_rebuilds(&self) -> Result<(), String> {
+        for node in NODES {
+            let Some(damage) = self.nodes.take_given_up(node).pop() else { continue };
+            if !self.is_last_copy_of_entry(node, &damage) {
+                return Err(format!("node {node} has given its data up: {damage}"));
+            }
+            self.note(format!("node {node} had the last copy of a damaged log entry"));
+            self.nodes.supervise(node).await?;
+            // The later episodes may need all rebuilds that a day allows.
+            let volume = &self.nodes.machines[&node].volume;
+            for copy in volume.list("").map_err(text)?.iter().filter(|it| names::aside_number(it).is_some()) {
+                volume.delete(copy);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the `damage` of a node is in a log entry that all others have purged, so that none can repair it.
+    fn is_last_copy_of_entry(&self, node: u64, damage: &str) -> bool {
+        let Some(index) = entry_in(damage) else { return false };
         let purged_of = |other| self.nodes.server(other).ok()?.node().status().purged;
         let mut others = NODES.into_iter().filter(|other| *other != node);
         others.all(|other| purged_of(other).is_some_and(|purged| purged.index >= index))
@@ -241,22 +259,15 @@ impl Story {
 
     async fn flip_anywhere(&mut self) -> Result<(), String> {
         let node = self.pick(&NODES);
-        let file = self.nodes.disks[&node].rot_anywhere().unwrap_or_default();
+        let file = self.nodes.disk(node)?.rot_anywhere().unwrap_or_default();
         let crashes = self.pick(&[false, true]);
         self.note(format!(
             "a bit of {file} on node {node}{}",
             if crashes { ", and a power cut" } else { "" }
         ));
         if crashes {
-            self.nodes.crash(node);
-            self.nodes.start(node);
-            self.nodes
-                .until("it serves or refuses", || self.nodes.serves(node) || self.nodes.has_ended(node))
-                .await?;
-            if let Err(refusal) = self.nodes.server(node) {
-                self.note(refusal);
-                return self.nodes.rebuild(node).await;
-            }
+            self.nodes.restart(node);
+            self.disturb_rebuild(node).await?;
         }
         self.scrub(&[node]).await
     }
@@ -265,9 +276,40 @@ impl Story {
         let node = self.pick(&NODES);
         let prefix = self.pick(&["", "JOURNAL", "SYNCED", "identity"]);
         self.note(format!("node {node} loses the files {prefix}*"));
-        self.nodes.disks[&node].delete_files(prefix);
-        self.nodes.until("a node without its files stops", || self.nodes.has_ended(node)).await?;
-        self.nodes.rebuild(node).await
+        self.nodes.disk(node)?.delete_files(prefix);
+        if self.pick(&[false, true]) {
+            let change_count = self.random.below(8);
+            self.note(format!(
+                "the power of node {node} will fail after {change_count} changes of its folder"
+            ));
+            self.nodes.machines[&node].volume.set_trap(Trap::Set(Mishap::PowerCut, change_count));
+        }
+        self.nodes.until("a node without its files stops", || !self.nodes.serves(node)).await?;
+        self.disturb_rebuild(node).await
+    }
+
+    /// Cuts power and links while a damaged node may be rebuilding itself, and waits until it is back without an operator.
+    async fn disturb_rebuild(&mut self, damaged: u64) -> Result<(), String> {
+        for _ in 0..self.random.below(4) {
+            let pause_ms = self.pick(&[0, 20, 300, 1_000, 2_000]);
+            self.nodes.clock.sleep(Duration::from_millis(pause_ms)).await;
+            let node = self.pick(&NODES);
+            if self.pick(&[false, true]) {
+                self.note(format!("node {node} loses its power"));
+                self.nodes.restart(node);
+            } else {
+                self.note(format!("node {node} is cut off"));
+                let time = Duration::from_millis(self.pick(&[500, 3_000, 20_000]));
+                self.nodes.isolate(node, time);
+                self.nodes.clock.sleep(time / 2).await;
+            }
+        }
+        self.nodes.supervise(damaged).await?;
+
+        for damage in self.nodes.take_given_up(damaged) {
+            self.note(format!("node {damaged} has rebuilt itself: {damage}"));
+        }
+        Ok(())
     }
 
     async fn lose_all_copies(&mut self) -> Result<(), String> {
@@ -284,24 +326,25 @@ impl Story {
         self.put_new(SMALL).await?;
         self.nodes.agree().await?;
         self.note(format!("all copies of {key}"));
-        for disk in self.nodes.disks.values() {
-            disk.rot_at(&marker(key), 0, &[0xff; 9]);
+        for node in NODES {
+            self.nodes.disk(node)?.rot_at(&marker(key), 0, &[0xff; 9]);
         }
         if self.read(1, key).await.is_ok() {
             return Err("a lost value was served".to_owned());
         }
         self.nodes.until("a node with a lost value stops", || self.nodes.has_ended(1)).await?;
-        self.nodes.crash(1);
-        self.nodes.start(1);
+        self.nodes.restart(1);
         self.nodes.until("it refuses to start", || self.nodes.has_ended(1)).await?;
+        self.check_rebuilds().await?;
 
         for node in NODES {
             self.nodes.crash(node);
         }
         let runtime = self.nodes.world.start(1);
-        let old = self.nodes.disks[&1].copy().open(&runtime);
-        self.nodes.disks[&1].wipe();
-        let new = self.nodes.disks[&1].open(&runtime);
+        let disk = self.nodes.disk(1)?;
+        let old = disk.copy().open(&runtime);
+        disk.wipe();
+        let new = disk.open(&runtime);
         let founder = Founder { id: 1, address: address(1).to_string() };
         let (_, losses) = offline::salvage(&runtime, &old, &new, &founder).await.map_err(text)?;
         self.nodes.crash(1);
@@ -341,7 +384,7 @@ impl Story {
     async fn audit(&self) -> Result<(), String> {
         self.nodes.agree().await?;
         for node in &self.nodes.members {
-            let image = self.nodes.disks[node].copy().open(&self.nodes.clock);
+            let image = self.nodes.disk(*node)?.copy().open(&self.nodes.clock);
             offline::inspect(&self.nodes.clock, &image)
                 .await
                 .map_err(|error| format!("node {node}: {error}"))?;

@@ -19,6 +19,7 @@ mod history;
 mod introduction;
 mod launch;
 mod recognition;
+mod stop;
 pub(crate) mod supervisor;
 mod survey;
 
@@ -38,6 +39,7 @@ use tokio::sync::SetOnce;
 use self::contacts::Contacts;
 use self::health::Findings;
 use self::history::HistorySettings;
+use self::launch::IDENTITY_DELETED;
 pub(crate) use self::launch::raft_config;
 use crate::config::NodeConfig;
 use crate::consensus::clock::ClusterClock;
@@ -115,6 +117,8 @@ pub(crate) struct Lifecycle {
 /// Identity of the node, and its way into a cluster.
 struct State {
     identity: Identity,
+    /// Identity with the reason why the node does not serve, if the disk has not taken it.
+    unstored: Option<Identity>,
     decision: Decision,
     reports: Reports,
     /// Addresses that are being asked, or were asked a moment ago.
@@ -252,6 +256,7 @@ impl Lifecycle {
             log,
             state: Mutex::new(State {
                 identity,
+                unstored: None,
                 decision: Decision::Wait(Wait::Listening),
                 reports: Reports::default(),
                 asking: BTreeSet::new(),
@@ -398,8 +403,11 @@ impl Lifecycle {
     pub(crate) fn fail(&self, reason: impl fmt::Display) {
         // An error that has passed through openraft is only a text, but its cause was reported or has poisoned the store.
         let damage = self.host.damage();
-        if let Err(error) = self.disk.store.value_space() {
+        if let Err(error) = self.disk.store.value_space().and_then(|_| self.disk.store.check_files()) {
             damage.report(&error);
+        }
+        if Identity::is_missing(&*self.disk.files) {
+            damage.give_up(IDENTITY_DELETED);
         }
         if damage.has_reports() && damage.has_repairer() {
             return damage.give_up(reason);

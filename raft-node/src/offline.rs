@@ -37,7 +37,7 @@ use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};
 use crate::storage::history::{Evidence, History};
 use crate::storage::identity::{Departure, Home, Identity, Restore, Transit};
 use crate::storage::log::{self, LogStore};
-use crate::storage::{StartError, Storage};
+use crate::storage::{StartError, Storage, check_not_emptied};
 use crate::types::{LogId, Member, Proposal, TypeConfig};
 
 /// Contents of a node's disk.
@@ -222,7 +222,9 @@ pub struct Glance {
 /// Fails if the identity cannot be read.
 #[doc(hidden)]
 pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
-    let Some(identity) = Identity::read(files).map_err(crate::storage::damaged)? else { return Ok(None) };
+    let Some(identity) = Identity::read(files).map_err(crate::storage::damaged)? else {
+        return check_not_emptied(files).map(|()| None);
+    };
     let Identity { configured, cluster, ancestry, transit, rival, .. } = identity;
     let departure = match &transit {
         Some(Transit::Departed(departure)) => Some(departure.clone()),

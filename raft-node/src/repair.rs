@@ -44,6 +44,8 @@ pub(crate) struct Unrepaired {
     /// Valid items for such rows, which only the hash of all rows can prove.
     pub(crate) unproven: Items,
     unproven_size: usize,
+    /// Other members have one of the rows too, and none has it intact.
+    is_widespread: bool,
 }
 
 impl Unrepaired {
@@ -97,6 +99,7 @@ impl Repairer {
                 None => self.reports.dismiss(&suspect),
             }
         }
+        self.reports.set_widespread(left.is_widespread);
         Ok(left)
     }
 
@@ -154,14 +157,20 @@ async fn find_part(
     left: &mut Unrepaired,
 ) -> Option<(Bytes, String)> {
     let mut unproven = None;
+    let mut has_damaged_copy = false;
     for address in donors.addresses() {
-        let copy = donors.fetch(&address, ItemName::State(part.clone())).await;
-        let Some(copy) = copy.filter(|copy| row.is_valid(part, copy)) else { continue };
+        let Some(copy) = donors.fetch(&address, ItemName::State(part.clone())).await else { continue };
+        if !row.is_valid(part, &copy) {
+            has_damaged_copy = true;
+            continue;
+        }
         if row.accepts_copy(&copy) {
             return Some((copy, address));
         }
         unproven = Some(copy);
     }
+
+    let has_only_damaged_copies = has_damaged_copy && unproven.is_none();
 
     // The others may have dropped an old version already, and a single node has no others.
     if let Some(guess) = row.guess(part) {
@@ -170,6 +179,7 @@ async fn find_part(
         }
         unproven = Some(guess);
     }
+    left.is_widespread |= has_only_damaged_copies;
     if let Some(item) = unproven.filter(|_| left.unproven_size < UNPROVEN_SIZE_MAX) {
         left.unproven_size += item.len();
         left.unproven.insert(part.clone(), item);

@@ -12,13 +12,14 @@ use rpc_core::runtime::Runtime;
 use self::identity::{Home, Identity, IdentityError, Transit};
 use self::log::LogStore;
 use self::log::record::{decode_meta, encode_meta};
-use crate::disk::Disk;
+use crate::disk::{Disk, Files};
 use crate::host::{Host, HostConfig, MemoryLimits};
 use crate::machine::StateMachine;
 use crate::state::any_machine::{AnyHost, AnyMachine};
 
 pub(crate) mod ancestry;
 pub(crate) mod damage_mark;
+pub(crate) mod damaged_data;
 mod delete_pace;
 pub(crate) mod history;
 pub(crate) mod identity;
@@ -98,6 +99,9 @@ impl Storage {
         if identity.is_none() && !disk.store.trees().map_err(StartError::from_io)?.is_empty() {
             return Err(StartError::Damaged("there is data, but no identity".to_owned()));
         }
+        if identity.is_none() {
+            check_not_emptied(&*disk.files)?;
+        }
         Ok(identity)
     }
 
@@ -110,6 +114,14 @@ impl Storage {
         }
         Ok(Self { identity, log, host })
     }
+}
+
+/// Checks that a disk without an identity is new, and has not lost its files while its node ran.
+pub(crate) fn check_not_emptied(files: &dyn Files) -> Result<(), StartError> {
+    if damage_mark::is_set(files) {
+        return Err(StartError::Damaged("its files were deleted while the node ran".to_owned()));
+    }
+    Ok(())
 }
 
 /// Marks the data as damaged, because a majority had a different state at entry `index`. The mark is durable,

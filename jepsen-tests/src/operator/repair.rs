@@ -126,7 +126,7 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
             restart_empty(operator, number).await?
         }
         Advice::Revive(address) => revive(operator, &address).await?,
-        Advice::Reconnect(_) => {}
+        Advice::Reconnect(_) | Advice::FreeSpace(_) => {}
         Advice::MountData(_) => restart_empty(operator, number).await?,
         Advice::RegainQuorum(_) | Advice::Reclaim(_) | Advice::AwaitNames(_) | Advice::Choose(_) => {
             if let Some(survivor) = operator.survivor.take() {

@@ -21,20 +21,22 @@ use self::etcd::EtcdFiles;
 
 /// Data folder of one machine. Clones are handles to the same one.
 #[derive(Clone)]
-pub(super) struct SimVolume {
+pub(crate) struct SimVolume {
     world: World,
     tree: Arc<Mutex<Tree>>,
+    /// Its storages have the journal of a real disk.
+    has_journal: bool,
 }
 
 /// Fault that strikes at a change of the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mishap {
+pub(crate) enum Mishap {
     PowerCut,
     DiskFull,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Trap {
+pub(crate) enum Trap {
     #[default]
     Off,
     /// The mishap strikes after this number of changes.
@@ -67,10 +69,14 @@ enum Content {
 
 impl SimVolume {
     pub(super) fn new(world: &World) -> Self {
-        Self { world: world.clone(), tree: Arc::default() }
+        Self { world: world.clone(), tree: Arc::default(), has_journal: false }
     }
 
-    pub(super) fn folder(&self) -> DataFolder {
+    pub(crate) fn with_journal(world: &World) -> Self {
+        Self { has_journal: true, ..Self::new(world) }
+    }
+
+    pub(crate) fn folder(&self) -> DataFolder {
         DataFolder::new(self.clone())
     }
 
@@ -82,11 +88,11 @@ impl SimVolume {
                 *disk = disk.copy();
             }
         }
-        Self { world: self.world.clone(), tree: Arc::new(Mutex::new(tree)) }
+        Self { tree: Arc::new(Mutex::new(tree)), ..self.clone() }
     }
 
     /// Loses what a power cut can lose.
-    pub(super) fn crash(&self) {
+    pub(crate) fn crash(&self) {
         for entry in self.tree().entries.values() {
             if let Content::Storage(disk) = &entry.content {
                 disk.crash();
@@ -94,16 +100,16 @@ impl SimVolume {
         }
     }
 
-    pub(super) fn trap(&self) -> Trap {
+    pub(crate) fn trap(&self) -> Trap {
         self.tree().trap
     }
 
-    pub(super) fn set_trap(&self, trap: Trap) {
+    pub(crate) fn set_trap(&self, trap: Trap) {
         self.tree().trap = trap;
     }
 
     /// Returns the node's storage, which is created if there is none.
-    pub(super) fn own_storage(&self) -> Result<SimDisk, OpenError> {
+    pub(crate) fn own_storage(&self) -> Result<SimDisk, OpenError> {
         if [FILES, SECOND_PART, MOVING, UNFINISHED].iter().all(|name| self.modified(name).is_none()) {
             self.new_storage().map_err(unusable)?;
         }
@@ -155,12 +161,16 @@ impl SimVolume {
     }
 
     /// Does what `rm -rf` does.
-    pub(super) fn delete(&self, path: &str) {
+    pub(crate) fn delete(&self, path: &str) {
         self.tree().take(path);
     }
 
     fn new_storage(&self) -> io::Result<SimDisk> {
-        let disk = empty_disk(&self.world);
+        let disk = if self.has_journal {
+            SimDisk::with_journal(self.world.fork_random(), SimDiskOptions::default())
+        } else {
+            empty_disk(&self.world)
+        };
         let mut tree = self.change(true)?;
         tree.insert(FILES, Content::Storage(disk.clone()));
         tree.insert(SECOND_PART, Content::Folder);
@@ -280,7 +290,7 @@ impl Volume for SimVolume {
     }
 
     fn files(&self, folder: &str) -> Option<Arc<dyn Files>> {
-        Some(self.storage(folder)?.open(&self.world.observer()).files)
+        Some(self.storage(folder)?.files(&self.world.observer()))
     }
 
     fn open(&self, folder: &str) -> Result<Disk, OpenError> {
@@ -291,6 +301,10 @@ impl Volume for SimVolume {
         assert!(self.storage("").is_none() || self.size(UNFINISHED).is_some(), "no data is overwritten");
         self.write(UNFINISHED, "").map_err(unusable)?;
         Ok(self.new_storage().map_err(unusable)?.open(&self.world.observer()))
+    }
+
+    fn usage(&self, _folder: &str) -> io::Result<u64> {
+        Ok(0)
     }
 
     fn space(&self) -> io::Result<DiskSpace> {

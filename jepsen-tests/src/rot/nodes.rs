@@ -6,34 +6,39 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kv_client::Client;
-use kv_server::server::{Server, ServerConfig};
+use kv_server::server::Server;
+use raft_node::NodeConfig;
 use raft_node::disk::locked;
-use raft_node::disk::sim::{SimDisk, SimDiskOptions};
-use raft_node::resolver::Literal;
-use raft_node::{MemberChange, NodeConfig};
+use raft_node::disk::sim::SimDisk;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{Instant, Runtime};
-use rpc_core::security::Security;
 use rpc_core::sim::{OBSERVER, World};
+
+use super::process::Machine;
+use crate::operator::volume::Trap;
 
 pub(crate) const NODES: [u64; 3] = [1, 2, 3];
 /// Time limit of each step.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+/// Number of starts after which a damaged node must be back.
+const STARTS_MAX: usize = 4;
 
 /// Running server, or the reason why its process has ended.
 type Process = Result<Server, String>;
 
+/// Clones are handles to the same nodes.
+#[derive(Clone)]
 pub(super) struct Nodes {
     pub(super) world: World,
     pub(super) clock: Runtime,
-    pub(super) disks: BTreeMap<u64, SimDisk>,
+    pub(super) machines: BTreeMap<u64, Arc<Machine>>,
     pub(super) members: Vec<u64>,
     /// Number of log entries that a node keeps. With many, a value shares its bytes with its entry.
     log_entries: u64,
     lease_reads: bool,
     peer: Peer,
-    runtimes: Mutex<BTreeMap<u64, Runtime>>,
+    runtimes: Arc<Mutex<BTreeMap<u64, Runtime>>>,
     /// Nodes that are down or starting have none.
     processes: Arc<Mutex<BTreeMap<u64, Process>>>,
 }
@@ -45,16 +50,16 @@ pub(super) fn address(node: u64) -> SocketAddr {
 impl Nodes {
     pub(super) fn new(world: &World, log_entries: u64, lease_reads: bool) -> Result<Self, String> {
         let peer = Peer::builder(world.observer()).start_insecure(world.bind(OBSERVER, address(100)));
-        let disk = |node| (node, SimDisk::with_journal(world.fork_random(), SimDiskOptions::default()));
+        let machine = |node| (node, Arc::new(Machine::new(world, node, address(node))));
         Ok(Self {
             world: world.clone(),
             clock: world.observer(),
-            disks: NODES.map(disk).into(),
+            machines: NODES.map(machine).into(),
             members: NODES.to_vec(),
             log_entries,
             lease_reads,
             peer: peer.map_err(|error| error.to_string())?,
-            runtimes: Mutex::default(),
+            runtimes: Arc::default(),
             processes: Arc::default(),
         })
     }
@@ -62,31 +67,42 @@ impl Nodes {
     pub(super) fn start(&self, node: u64) {
         let runtime = self.world.start(node);
         locked(&self.runtimes).insert(node, runtime.clone());
-        let socket = self.world.bind(node, address(node));
-        let disk = self.disks[&node].open(&runtime);
         let mut config =
             NodeConfig::new(node, self.members.iter().map(|id| (*id, address(*id).to_string())).collect());
         config.log.entries = self.log_entries;
         config.lease_reads = self.lease_reads;
-        let config = ServerConfig::new(config, Security::insecure());
-        let processes = Arc::clone(&self.processes);
+
+        let nodes = self.clone();
         runtime.clone().spawn("node", async move {
-            let reason = match Server::start(runtime, disk, socket, config, Arc::new(Literal)).await {
-                Ok(server) => {
-                    locked(&processes).insert(node, Ok(server.clone()));
-                    server.fatal().await
-                }
-                Err(error) => error.to_string(),
-            };
-            locked(&processes).insert(node, Err(reason));
+            let started = |server| drop(locked(&nodes.processes).insert(node, Ok(server)));
+            match Arc::clone(&nodes.machines[&node]).run(runtime, config, started).await {
+                // A task of the node cannot end that node.
+                Ok(()) => drop(nodes.clock.clone().spawn("restart", async move { nodes.restart(node) })),
+                Err(reason) => drop(locked(&nodes.processes).insert(node, Err(reason))),
+            }
         });
     }
 
     /// Cuts the power of a node.
     pub(super) fn crash(&self, node: u64) {
         self.world.crash(node);
-        self.disks[&node].crash();
+        self.machines[&node].volume.crash();
         locked(&self.processes).remove(&node);
+    }
+
+    pub(super) fn restart(&self, node: u64) {
+        self.crash(node);
+        self.start(node);
+    }
+
+    /// Returns the present storage of a node.
+    pub(super) fn disk(&self, node: u64) -> Result<SimDisk, String> {
+        self.machines[&node].volume.own_storage().map_err(|error| format!("node {node}: {error}"))
+    }
+
+    /// Returns and forgets the damage for which a node has set its data aside.
+    pub(super) fn take_given_up(&self, node: u64) -> Vec<String> {
+        std::mem::take(&mut locked(&self.machines[&node].given_up))
     }
 
     /// Returns a running node.
@@ -148,25 +164,27 @@ impl Nodes {
         self.until("all members serve one state", || self.members.iter().all(agrees)).await
     }
 
-    /// Replaces a node by an empty one.
-    pub(super) async fn rebuild(&self, node: u64) -> Result<(), String> {
-        self.crash(node);
-        self.disks[&node].wipe();
-        self.start(node);
-        let asked = node % 3 + 1;
-        let other = self.server(asked)?;
-        let members = other.node().status().members;
-        let old =
-            members.iter().find(|it| it.address == address(node).to_string()).ok_or("it is no member")?.id;
-        let deadline = self.clock.now() + PATIENCE;
-        while let Err(error) =
-            other.node().change(MemberChange::Replace { old, address: None }, self.deadline(asked)).await
-        {
-            if self.clock.now() >= deadline {
-                return Err(format!("node {node} is not replaced: {error}"));
+    /// Waits until all three nodes vote and serve one state. Like a supervisor, it only starts `node` again when it has ended.
+    pub(super) async fn supervise(&self, node: u64) -> Result<(), String> {
+        let volume = &self.machines[&node].volume;
+        let needs_start = || self.has_ended(node) || matches!(volume.trap(), Trap::Sprung(_));
+        let is_whole = || {
+            let Ok(status) = self.server(node).map(|server| server.node().status()) else { return false };
+            let voters: Vec<u64> = status.members.iter().filter(|it| it.voter).map(|it| it.id).collect();
+            self.serves(node)
+                && voters.contains(&status.id)
+                && voters.len() == NODES.len()
+                && status.members.len() == NODES.len()
+        };
+        for _ in 0..STARTS_MAX {
+            self.until("a damaged member votes again", || is_whole() || needs_start()).await?;
+            let is_done = !needs_start();
+            volume.set_trap(Trap::Off);
+            if is_done {
+                return self.agree().await;
             }
-            self.clock.sleep(Duration::from_millis(500)).await;
+            self.restart(node);
         }
-        self.agree().await
+        Err(format!("node {node} is in a crash loop"))
     }
 }

@@ -45,6 +45,9 @@ revision=$(kv-client put greeting hello | grep -o '[0-9][0-9]*')
 
 FIRST_HAS_KEY = "until kv-client --endpoints 127.0.0.1:7301 get greeting --consistency stale; do sleep 0.2; done"
 
+BY_HAND = 'sed -i /^replace_lost/d "$machine/kv-server.toml"'
+CORRUPT = 'systemctl stop; echo junk > "$machine/data/files/identity"'
+
 # All members are back under their names, and have the key.
 RESULT = """
 healthy
@@ -77,7 +80,12 @@ def type_in(rig: Rig, *steps: str, setup: str = "") -> None:
 @pytest.mark.gate
 def test_a_node_with_lost_or_corrupt_data_is_rebuilt(rig: Rig) -> None:
     lost, corrupt = blocks("Rebuild a node")
-    type_in(rig, "lose 3", lost, "healthy", 'systemctl stop; echo junk > "$machine/data/files/identity"', corrupt)
+    type_in(rig, "lose 3", BY_HAND, lost, "healthy", CORRUPT, corrupt)
+
+
+@pytest.mark.gate
+def test_the_settings_of_init_do_that_without_a_command(rig: Rig) -> None:
+    type_in(rig, "lose 3", "systemctl start", "healthy", CORRUPT, "systemctl start")
 
 
 @pytest.mark.gate
@@ -120,7 +128,7 @@ def test_a_snapshot_file_is_restored(rig: Rig) -> None:
 def test_a_failed_restore_starts_no_node(rig: Rig) -> None:
     [restore] = blocks("Restore a snapshot file")
     lost, _ = blocks("Rebuild a node")
-    type_in(rig, "lose 3", f"if {restore}then exit 1; fi", '[ ! -e "$machine/pid" ]', lost)
+    type_in(rig, "lose 3", BY_HAND, f"if {restore}then exit 1; fi", '[ ! -e "$machine/pid" ]', lost)
 
 
 def upgrade_then(rig: Rig, released: Path, *steps: str) -> None:

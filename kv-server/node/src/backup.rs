@@ -23,7 +23,7 @@ use raft_node::Node;
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 
 use self::inspector::Inspector;
 use self::lookup::Lookups;
@@ -40,6 +40,7 @@ mod inspector;
 mod lookup;
 mod progress;
 mod schedule;
+mod successor;
 mod uploader;
 mod verifier;
 
@@ -57,6 +58,7 @@ pub struct Backups {
     peer: Peer,
     hurry: Notify,
     pub(crate) lookups: Lookups,
+    successor_search: Mutex<Option<successor::Search>>,
     _notes_memory: MemoryCharge,
 }
 
@@ -89,6 +91,7 @@ impl Backups {
             peer,
             hurry: Notify::new(),
             lookups,
+            successor_search: Mutex::default(),
             _notes_memory: notes_memory,
         }
     }

@@ -15,6 +15,7 @@ mod etcd_members;
 mod mark;
 pub mod names;
 pub mod real;
+mod rebuilds;
 mod records;
 mod seal;
 mod start;
@@ -46,6 +47,14 @@ impl DataFolder {
     /// Creates a handle. The folder need not exist.
     pub fn new(volume: impl Volume + 'static) -> Self {
         Self { volume: Arc::new(volume) }
+    }
+
+    /// Returns the name that the data gets when it is set aside next.
+    ///
+    /// # Errors
+    /// Fails if the folder cannot be read.
+    pub fn next_aside(&self) -> Result<String, FolderError> {
+        Ok(aside::next_name(&*self.volume)?)
     }
 
     /// Reads the folder, and changes nothing.

@@ -5,7 +5,7 @@
 //! - `machine`: the replicated state machine, with the table of format levels
 //! - `etcd_snapshot`: its state in snapshot files of etcd
 //! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
-//! - `size`, `backup`, `follow`: the leader's long work: resizing, backups, and following another cluster
+//! - `backup`, `size`, `follow`: the leader's long work: backups, resizing, and following another cluster
 //! - `service`: the requests of clients. Its traits are the API for UDP
 //! - `server`: a node on a given runtime, disk and socket
 //! - `port`: the API for HTTP and gRPC

@@ -200,6 +200,7 @@ impl Server {
             let opening =
                 Opening { runtime: &runtime, disk, config: node, options: &options, resolver: &resolver };
             let (boot, socket) = opening.open(socket, &start_peer).await.map_err(budget::explain_shortage)?;
+            boot.count_repairs(options.repair_count);
             if let Some(level) = options.level_max {
                 boot.hold_level(level);
             }

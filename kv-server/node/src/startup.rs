@@ -2,14 +2,18 @@
 //!
 //! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
 //! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
-//! an operator has to do (`notice`), and why a member does not answer (`reach`).
+//! an operator has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`),
+//! and may give up damaged data for a copy from the others (`rebuild`, `old_copies`).
 //!
 //! This room parses no flags, and prints nothing itself.
 
 mod advice;
+mod ending;
 mod force;
 mod notice;
+mod old_copies;
 mod reach;
+mod rebuild;
 mod rejoin;
 mod removal;
 mod serving;
@@ -18,7 +22,7 @@ mod setup;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join5;
 use raft_node::disk::Disk;
 use raft_node::resolver::NameCache;
 use raft_node::startup::{Decision, Refusal, StartupSettings};
@@ -26,6 +30,7 @@ use rpc_core::driver::DatagramSocket;
 use rpc_core::runtime::BoxFuture;
 
 pub use self::advice::{Advice, Notice};
+use self::ending::Ending;
 pub use self::setup::{StartupConfig, Surroundings};
 use crate::server::{Options, Server, StartError};
 
@@ -49,11 +54,11 @@ pub enum End {
 /// Next step of a start that has found damaged data.
 #[derive(Clone, Debug)]
 pub enum AfterDamage {
-    /// No order gives the data up, so the start fails.
+    /// The data is not given up, so the start fails.
     Keep,
     /// An order gives it up, but the other members do not serve without it, for this reason.
     Needed(String),
-    /// An order gives it up. The process ends, and the next one sets it aside.
+    /// An order or `replace_lost` gives it up. The process ends, and the next one sets it aside.
     End(End),
 }
 
@@ -89,29 +94,66 @@ impl StartupConfig {
             ..self.options.startup.clone()
         };
         let mut config = self.server.clone();
-        config.node.joining |= standing.keys_in.is_some();
+        config.node.joining |= standing.keys_in.is_some() || standing.is_rebuilding;
         // Read every row: the damage may be in one that a start does not need.
         config.node.host.verify |= self.rebuild;
 
         let runtime = self.runtime.clone();
         let names = Arc::new(NameCache::with_resolver(runtime.clone(), listen, self.surroundings.names()));
-        let options = Options { startup, ..self.options.clone() };
+        // Each counts as a repair, so that the alert about the disk fires.
+        let rebuilds = self.folder.state().map(|state| state.recent_rebuilds(runtime.wall_ms()));
+        let repair_count = rebuilds.map_or(0, |times| times.len() as u64);
+        let options = Options { startup, repair_count, ..self.options.clone() };
         let server = Server::start_on(runtime, disk, socket, config, names, options).await?;
         self.mark_folder();
         Ok(server)
     }
 
-    /// Decides what happens to data that has turned out to be damaged at the start.
-    pub async fn after_damage(&self) -> AfterDamage {
-        if !self.rebuild && !self.standing.is_readded {
+    /// Tells the operator of a node that lacks space which data it has set aside, if any.
+    pub fn advise_on_space(&self) {
+        old_copies::advise(self);
+    }
+
+    /// Decides what happens to data that has turned out to be damaged at the start. `disk` is its storage, if that has opened.
+    pub async fn after_damage(&self, disk: Option<&Disk>, damage: &str) -> AfterDamage {
+        if self.rebuild || self.standing.is_readded {
+            return self.obey_order(damage).await;
+        }
+        let data = self.folder.damaged_data(disk);
+        if !rebuild::is_wanted(self, &data) {
             return AfterDamage::Keep;
         }
+        if data.cluster.is_none() && data.is_blank {
+            return AfterDamage::End(self.wipe(&format!("{damage}. It had received no data")));
+        }
+        match rebuild::begin(self, &data).await {
+            Ok(()) => AfterDamage::End(self.announce_rebuild(damage)),
+            Err(obstacle) => {
+                self.tell_not_rebuilt(&obstacle);
+                AfterDamage::Keep
+            }
+        }
+    }
+
+    /// Gives damaged data up as an operator has ordered, whichever cluster the other members have.
+    async fn obey_order(&self, damage: &str) -> AfterDamage {
         match self.check_quorum_of_others().await {
-            Ok(()) if self.rebuild => AfterDamage::End(self.wipe("--rebuild gives up the damaged data")),
-            Ok(()) => AfterDamage::End(self.wipe("member/ was deleted, and the data is damaged")),
+            Ok(()) if self.rebuild => {
+                AfterDamage::End(self.wipe(&format!("{damage}. --rebuild gives up the damaged data")))
+            }
+            Ok(()) => AfterDamage::End(
+                self.wipe(&format!("{damage}. member/ was deleted, and the data is damaged")),
+            ),
             Err(refusal) if self.rebuild => AfterDamage::Needed(refusal),
             Err(_) => AfterDamage::Keep,
         }
+    }
+
+    fn announce_rebuild(&self, damage: &str) -> End {
+        self.surroundings.tell(&format!(
+            "{damage}. The other members serve, so this one sets its data aside and copies theirs. Check its disk"
+        ));
+        End::Restart
     }
 
     /// Checks by a linearizable read that the other members are a quorum without this node.
@@ -139,20 +181,26 @@ impl StartupConfig {
         let server = server.clone();
         Box::pin(async move {
             let duties = async {
-                join3(
+                join5(
                     serving::attend(&startup, &server),
                     rejoin::take_place(&startup, &server),
                     reach::keep_explaining(&startup, &server),
+                    old_copies::delete_spare(&startup, &server),
+                    old_copies::watch_space(&startup, &server),
                 )
                 .await;
                 std::future::pending().await
             };
-            tokio::select! {
+            let reason = tokio::select! {
                 biased;
-                reason = server.fatal() => startup.end_of(&server, reason),
-                end = startup.keep_advising(&server) => end,
-                () = force::until_due(&startup, &server) => End::Recover,
-                end = duties => end,
+                reason = server.fatal() => reason,
+                end = startup.keep_advising(&server) => return end,
+                () = force::until_due(&startup, &server) => return End::Recover,
+                end = duties => return end,
+            };
+            match ending::prepare(&startup, &server, &reason).await {
+                Ending::Rebuild => startup.announce_rebuild(&reason),
+                Ending::Recorded => startup.end_of(&server, reason),
             }
         })
     }
@@ -171,7 +219,10 @@ impl StartupConfig {
         {
             return self.wipe("member/ was deleted, and another cluster has replaced this node's");
         }
-        notice::of(self, server, &decision).map_or(End::Restart, End::Refused)
+        match notice::of(self, server, &decision) {
+            Some(notice) => End::Refused(notice::with_extents(server, &decision, notice)),
+            None => End::Restart,
+        }
     }
 
     /// Reports each cause that keeps the node from serving, once it has lasted. Returns if one ends the process.
@@ -207,7 +258,7 @@ impl StartupConfig {
                         return End::Lost(notice.clone());
                     }
                 } else if !is_told && lasted >= notice.advice.patience() {
-                    self.surroundings.advise(Some(notice));
+                    self.surroundings.advise(Some(&notice::with_extents(server, &decision, notice.clone())));
                     is_told = true;
                 }
             }

@@ -27,7 +27,7 @@ use self::journaled::JournaledDisk;
 use self::journaled_handle::JournaledHandle;
 use self::store::{StoreState, TreeMap};
 pub use super::cut_point::CutPoint;
-use super::{Disk, Space, Store, locked};
+use super::{Disk, Files, Space, Store, locked};
 
 /// Settings of a simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -128,6 +128,12 @@ impl SimDisk {
             None => Arc::new(handle.clone()),
         };
         Disk { store, files: Arc::new(handle) }
+    }
+
+    /// Returns the files, without ending the process that has the disk open.
+    #[doc(hidden)]
+    pub fn files(&self, runtime: &Runtime) -> Arc<dyn Files> {
+        Arc::new(Handle { disk: self.clone(), generation: self.lock().generation, runtime: runtime.clone() })
     }
 
     /// Loses what a power failure can lose.

@@ -13,7 +13,6 @@ use crate::observe::status::{Phase, StopReason};
 use crate::repair::donors::{Dialer, Donors};
 use crate::repair::{ROUND_PAUSE, addresses_at_start};
 use crate::requests::read_index::is_quorum;
-use crate::snapshot::on_thread;
 use crate::storage::damage_mark;
 use crate::types::Member;
 
@@ -123,10 +122,7 @@ fn donors(lifecycle: &Lifecycle, dialer: &Dialer) -> Donors {
 }
 
 async fn record(lifecycle: &Lifecycle, what: String) {
-    let files = Arc::clone(&lifecycle.disk.files);
-    let written =
-        on_thread(&lifecycle.runtime, "damage", async move { damage_mark::set(&*files, &what).await });
-    if let Err(error) = written.await {
+    if let Err(error) = lifecycle.mark_damaged(what).await {
         tracing::error!(%error, "the data could not be marked as damaged");
     }
 }

@@ -114,6 +114,12 @@ pub(crate) struct NodeInfo {
     pub(crate) is_apart: bool,
     #[serde(rename = "v")]
     pub(crate) revision: u64,
+    /// Number of versioned rows. Version 0.1.4 and earlier ones do not send this field and the next. Both are only for people.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key_count: Option<u64>,
+    /// Wall clock of the last revision in milliseconds since the Unix epoch, if it is known.
+    #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) written_ms: Option<u64>,
     /// The state may differ from the one with which the cluster began.
     #[serde(rename = "w")]
     pub(crate) has_writes: bool,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
+use super::introduction::MEET_TIMEOUT;
 use super::{Lifecycle, Running};
 use crate::consensus::decision::comparison::Comparison;
 use crate::consensus::decision::facts::{Facts, RaftFacts};
@@ -202,8 +203,13 @@ impl Lifecycle {
         self.lock().decision = Decision::Leave(departure.clone());
 
         let cause = departure.cause.clone();
+        let needs_operator = departure.has_writes;
         // If the task fails, it stops the node with its own reason.
         let _ = self.amend_identity(|identity| identity.transit = Some(Transit::Departed(departure))).await;
+        // A folder that has departed in an earlier start has heard nobody yet, and its operator must weigh both sides.
+        if needs_operator && self.comparison(&self.decision()).is_none() {
+            self.pause(MEET_TIMEOUT).await;
+        }
         self.set_phase(Phase::Stopped(StopReason::Foreign(cause)));
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use rpc_core::runtime::Instant;
@@ -17,6 +17,7 @@ use crate::plant;
 pub(crate) struct Findings {
     pub(crate) due_index: AtomicU64,
     pub(crate) damaged_count: AtomicU64,
+    pub(crate) is_stop_unrecorded: AtomicBool,
     pub(crate) scrubbed_ms: Mutex<Option<u64>>,
     pub(crate) unreached_voters: Mutex<Vec<u64>>,
     /// Leaders by their terms, each with the time at which it became known.
@@ -31,6 +32,7 @@ impl Lifecycle {
         Condition {
             stalled_for: self.log.stall().stalled_for(),
             damaged_count: self.findings.damaged_count.load(Ordering::Relaxed),
+            is_stop_unrecorded: self.findings.is_stop_unrecorded.load(Ordering::Relaxed),
             repair_count: self.host.damage().repair_count(),
             scrubbed_ms: *locked(&self.findings.scrubbed_ms),
             is_disk_full: self.space.shortage().is_some(),

@@ -95,6 +95,8 @@ impl Lifecycle {
             tip: head.lineage.tip(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
+            key_count: Some(self.host.row_count() as u64),
+            written_ms: self.host.written_ms(),
             has_writes: self.has_writes(identity),
             serves: !has_departed && !self.is_rival_cluster() && self.hears_leader(),
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchSender;
@@ -17,6 +18,8 @@ use crate::network::client::{APPEND_COUNT_MAX, Clients};
 use crate::observe::status::Phase;
 use crate::storage::identity::{Identity, IdentityError};
 use crate::types::Member;
+
+pub(super) const IDENTITY_DELETED: &str = "the file files/identity was deleted";
 
 impl Lifecycle {
     /// Gives the identity its cluster with `change`, makes it durable, and starts Raft. This happens in a separate task,
@@ -55,9 +58,13 @@ impl Lifecycle {
         let lifecycle = Arc::clone(self);
         self.runtime.spawn("identity", async move {
             let _guard = lifecycle.identity_lock.lock().await;
-            let mut identity = lifecycle.identity();
+            let unstored = lifecycle.lock().unstored.take();
+            let mut identity = unstored.unwrap_or_else(|| lifecycle.identity());
             change(&mut identity);
             if let Err(error) = lifecycle.store_identity(&identity).await {
+                if lifecycle.is_withheld.load(Ordering::Relaxed) {
+                    lifecycle.lock().unstored = Some(identity);
+                }
                 lifecycle.fail(error);
             }
         })
@@ -68,7 +75,7 @@ impl Lifecycle {
         let disk = self.disk.clone();
         match self.repairer.run(move |_, _| Ok(Identity::load(&disk))).await? {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(disk::damaged("the file files/identity was deleted")),
+            Ok(None) => Err(disk::damaged(IDENTITY_DELETED)),
             Err(IdentityError::Disk(error)) => Err(error),
             Err(IdentityError::Damaged(_)) => {
                 let _guard = self.identity_lock.lock().await;
@@ -79,7 +86,7 @@ impl Lifecycle {
         }
     }
 
-    async fn store_identity(&self, identity: &Identity) -> io::Result<()> {
+    pub(super) async fn store_identity(&self, identity: &Identity) -> io::Result<()> {
         let before = self.identity();
         let is_same_member = (before.cluster, before.name()) == (identity.cluster, identity.name());
         assert!(before.cluster.is_none() || is_same_member, "a folder belongs to one member of one cluster");

@@ -16,6 +16,7 @@ use crate::repair::donors::{Dialer, Donors};
 use crate::repair::{ROUND_PAUSE, Repairer, addresses_at_start};
 use crate::resolver::KnownAddresses;
 use crate::state::damage::{SUSPECTS_MAX, Suspect};
+use crate::storage::damage_mark::DamageMark;
 use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::stored::StoredLog;
 use crate::storage::{self, StartError, damage_mark, survey};
@@ -76,11 +77,20 @@ impl Rescue {
     /// # Errors
     /// Fails if damage is left, or the disk fails.
     pub async fn repair(self, peer: Peer, resolver: Arc<dyn KnownAddresses>) -> Result<u64, StartError> {
-        damage_mark::set(&*self.disk.files, "a start has found damage").await.map_err(StartError::Disk)?;
+        self.mark().await?;
         let repaired = self.repair_all(Dialer { runtime: self.runtime.clone(), peer, resolver }).await;
+        if self.repairer.reports.is_widespread() {
+            self.mark().await?;
+        }
         // Also after a failure: the others may not have these items any more at the next attempt.
         self.disk.store.sync().await.and(repaired).map_err(StartError::from_io)?;
         Ok(self.repairer.reports.repair_count())
+    }
+
+    async fn mark(&self) -> Result<(), StartError> {
+        let is_widespread = self.repairer.reports.is_widespread();
+        let mark = DamageMark { cluster: Some(self.cluster), is_widespread };
+        damage_mark::set(&*self.disk.files, "a start has found damage", mark).await.map_err(StartError::Disk)
     }
 
     async fn repair_all(&self, dialer: Dialer) -> io::Result<()> {

@@ -1,8 +1,11 @@
 //! Methods for programs that act on the decision about a node's life.
 
+use std::io;
+use std::time::Duration;
+
 use super::Node;
 use crate::machine::StateMachine;
-use crate::startup::{Ancestry, Comparison, Decision, Home, Survivors};
+use crate::startup::{Ancestry, Comparison, DamagedData, Decision, Home, Survivors};
 use crate::storage::identity::Transit;
 
 impl<S: StateMachine> Node<S> {
@@ -22,6 +25,31 @@ impl<S: StateMachine> Node<S> {
     #[doc(hidden)]
     pub fn comparison(&self, decision: &Decision) -> Option<Comparison> {
         self.lifecycle.comparison(decision)
+    }
+
+    /// Makes the reason durable for which the node has stopped.
+    ///
+    /// # Errors
+    /// Fails if the disk does. The process must then stay, and can try again.
+    #[doc(hidden)]
+    pub async fn record_stop(&self) -> io::Result<()> {
+        self.lifecycle.record_stop().await
+    }
+
+    /// Ends Raft in a node that has stopped, for a process that stays. A leader would otherwise go on sending heartbeats.
+    #[doc(hidden)]
+    pub async fn withdraw(&self) {
+        self.proposals.close();
+        if let Some(running) = self.lifecycle.running() {
+            // It may have ended already, or wait for a disk that never answers.
+            let _ = self.lifecycle.runtime.timeout(WITHDRAW_TIME_MAX, self.enter(running.end())).await;
+        }
+    }
+
+    /// Describes the data of a node that has stopped because of damage.
+    #[doc(hidden)]
+    pub fn damaged_data(&self) -> DamagedData {
+        self.lifecycle.damaged_data()
     }
 
     /// Compares the node with the members of its cluster that answer.
@@ -82,3 +110,6 @@ impl<S: StateMachine> Node<S> {
         }
     }
 }
+
+/// Time limit for the end of Raft.
+const WITHDRAW_TIME_MAX: Duration = Duration::from_secs(2);

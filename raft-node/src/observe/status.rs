@@ -80,6 +80,8 @@ pub struct Condition {
     pub stalled_for: Option<Duration>,
     /// Number of damaged rows and log entries whose repair has failed so far.
     pub damaged_count: u64,
+    /// The node has stopped, and its disk has not taken the reason. A restart would forget it.
+    pub is_stop_unrecorded: bool,
     /// Number of repairs since the process began.
     pub repair_count: u64,
     /// Wall clock in milliseconds at the end of the scrubber's last complete pass.

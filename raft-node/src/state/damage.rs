@@ -35,6 +35,7 @@ struct State {
     suspects: BTreeSet<Suspect>,
     /// First damage for which the node must stop.
     fatal: Option<String>,
+    is_widespread: bool,
     /// A task takes care of the reports. The commands for stopped nodes have none.
     has_repairer: bool,
     repair_count: u64,
@@ -106,6 +107,16 @@ impl DamageReports {
 
     pub(crate) fn fatal(&self) -> Option<String> {
         locked(&self.state).fatal.clone()
+    }
+
+    /// Returns whether the last round of repairs has met a row of which the other members have only damaged copies. They
+    /// could not send a whole state then.
+    pub(crate) fn is_widespread(&self) -> bool {
+        locked(&self.state).is_widespread
+    }
+
+    pub(crate) fn set_widespread(&self, is_widespread: bool) {
+        locked(&self.state).is_widespread = is_widespread;
     }
 
     /// Removes a suspect that is intact or gone.

@@ -193,7 +193,8 @@ pub(crate) fn meta_of(head: &StateHead) -> SnapshotMeta {
 }
 
 /// Runs `task`, which blocks on the disk, on a separate thread.
-pub(crate) async fn on_thread<T: Send + 'static>(
+#[doc(hidden)]
+pub async fn on_thread<T: Send + 'static>(
     runtime: &Runtime,
     name: &'static str,
     task: impl Future<Output = io::Result<T>> + Send + 'static,

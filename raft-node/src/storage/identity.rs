@@ -127,6 +127,20 @@ impl Identity {
         Self::decode(&bytes).map(Some)
     }
 
+    /// Returns whether the file is known not to exist.
+    pub(crate) fn is_missing(files: &dyn Files) -> bool {
+        files.size(FILE).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+    }
+
+    /// Returns the cluster that the node belongs to, or is on its way into.
+    pub(crate) fn own_cluster(&self) -> Option<u128> {
+        let home = match &self.transit {
+            Some(Transit::Rejoining(home)) => Some(home.cluster),
+            _ => None,
+        };
+        self.cluster.or(home).or_else(|| self.known_cluster.as_ref().map(|known| known.cluster))
+    }
+
     /// Creates an identity for an empty disk, without storing it.
     pub(crate) fn draw(runtime: &Runtime, configured: u64) -> Self {
         Self {

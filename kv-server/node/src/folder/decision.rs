@@ -5,7 +5,7 @@ use raft_node::startup::Home;
 use super::mark::Marking;
 use super::names::MEMBER;
 use super::records::{Forcing, Takeover};
-use super::state::{Data, EtcdFiles, FolderState};
+use super::state::{Aside, Data, EtcdFiles, FolderState};
 use crate::plant;
 
 /// Orders of the operator for this start.
@@ -116,6 +116,8 @@ pub struct Standing {
     pub(crate) has_served: bool,
     /// The node is empty, and this folder has keys that nobody has given up. So it must not bootstrap a cluster.
     pub(crate) keys_in: Option<String>,
+    /// The node is empty, and has set damaged data aside by itself. It must not bootstrap a cluster either.
+    pub(crate) is_rebuilding: bool,
     /// The node may go on without members that are gone.
     pub(crate) is_forced: bool,
 }
@@ -228,11 +230,15 @@ pub(super) fn standing(state: &FolderState, orders: Orders) -> Standing {
     let aside = unasked.find(|aside| aside.data.has_keys()).map(|aside| aside.name.as_str());
     let keys_in = if state.etcd.is_some() && !state.has_served_aside_last() { Some(MEMBER) } else { aside };
     let is_empty = !state.own.has_keys() && !plant::CLEAN_UP_WIPES.is_planted();
+    let last = state.asides.last();
+    let rebuild = last.and_then(|aside| aside.rebuild.as_ref());
+    // Damage is no order, and a node without its volume may have set a blank cluster of its own aside.
+    let is_given_up = |aside: &Aside| !aside.is_unasked || aside.data.has_keys() && aside.rebuild.is_none();
     Standing {
-        home: state.asides.last().and_then(|aside| aside.data.glance()?.home.clone()),
+        home: rebuild.map(|it| it.home.clone()).or_else(|| last?.data.glance()?.home.clone()),
+        is_rebuilding: is_empty && rebuild.is_some(),
         awaits_restore: state.awaits_restore,
-        // A node without its volume may have set a blank cluster of its own aside.
-        has_set_aside: state.asides.iter().any(|aside| !aside.is_unasked || aside.data.has_keys()),
+        has_set_aside: state.asides.iter().any(is_given_up),
         has_taken_over: state.takeover.record().is_some(),
         is_cleaned_up: is_cleaned_up(state, orders),
         is_readded: orders.is_joining && is_cleaned_up(state, orders),

@@ -25,6 +25,8 @@ pub const FORCE_RECORD: &str = "FORCE-NEW-CLUSTER";
 pub const FENCE: &str = "proxy";
 /// File in a set-aside folder whose data no operator has given up.
 pub const UNASKED: &str = "SET-ASIDE-BY-NODE";
+/// Record in a set-aside folder whose data the node has given up because of damage.
+pub const REBUILD_RECORD: &str = "REBUILD";
 /// File of a node that takes plain traffic from its peers.
 pub const PLAIN_PEERS: &str = "PLAIN-PEERS";
 /// Key of a cluster that runs as `etcd`.

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -91,6 +91,10 @@ impl Volume for Directory {
         Ok(NewFolder::make_among_others(&self.path)?.disk().clone())
     }
 
+    fn usage(&self, folder: &str) -> io::Result<u64> {
+        usage(&self.path.join(folder))
+    }
+
     fn space(&self) -> io::Result<DiskSpace> {
         let (free, empty_node) = real::space_for_new(&self.path, 1)?;
         Ok(DiskSpace { free, empty_node })
@@ -107,6 +111,27 @@ impl Volume for Directory {
     fn is_etcd_restored(&self) -> bool {
         kv_etcd_file::folder::is_restored(&self.wal)
     }
+}
+
+/// Returns the number of bytes that the files in a folder take.
+///
+/// # Errors
+/// Fails if the folder cannot be read.
+pub fn usage(folder: &Path) -> io::Result<u64> {
+    let mut sum = 0;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let taken = entry.metadata().and_then(|metadata| match metadata.is_dir() {
+            true => usage(&entry.path()),
+            false => Ok(metadata.blocks() * BLOCK_SIZE),
+        });
+        match taken {
+            // The node has removed it meanwhile, or it is the `lost+found` of a volume.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied) => {}
+            taken => sum += taken?,
+        }
+    }
+    Ok(sum)
 }
 
 /// Creates or replaces a file that only its owner can read.
@@ -148,3 +173,6 @@ fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 fn named(path: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{path}: {error}"))
 }
+
+/// Unit of the blocks that the system counts for a file, in bytes.
+const BLOCK_SIZE: u64 = 512;

@@ -1,10 +1,11 @@
-//! Formats of the records of a takeover and of a forced start.
+//! Formats of the records of a takeover, a forced start and an automatic rebuild.
 
 use std::io;
 
+use raft_node::startup::Home;
 use serde::{Deserialize, Serialize};
 
-use super::names::{self, FORCE_RECORD, IMPORT_TAG, MARK, MEMBER, TAKEOVER_RECORD};
+use super::names::{self, FORCE_RECORD, IMPORT_TAG, MARK, MEMBER, REBUILD_RECORD, TAKEOVER_RECORD, inside};
 use super::seal;
 use super::volume::Volume;
 
@@ -137,5 +138,26 @@ impl Forcing {
             // Earlier releases need exactly this text, and any damage to it shows without a checksum.
             Self::Spent => volume.write(FORCE_RECORD, "done\n"),
         }
+    }
+}
+
+/// Content of [`REBUILD_RECORD`], as a sealed line of JSON.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Rebuild {
+    /// Cluster whose other members were found serving.
+    pub(super) home: Home,
+    /// Wall clocks of this rebuild and the recent ones before it, in milliseconds since the Unix epoch.
+    pub(super) times_ms: Vec<u64>,
+}
+
+impl Rebuild {
+    /// Reads the record in a set-aside folder. Without an intact one, the folder is never deleted.
+    pub(super) fn read(volume: &dyn Volume, aside: &str) -> Option<Self> {
+        let text = volume.read(&inside(aside, REBUILD_RECORD)).ok()??;
+        serde_json::from_str(seal::open(&text)?).ok()
+    }
+
+    pub(super) fn write(&self, volume: &dyn Volume, aside: &str) -> io::Result<()> {
+        volume.write(&inside(aside, REBUILD_RECORD), &seal::close(&(serde_json::to_string(self)? + "\n")))
     }
 }

@@ -9,7 +9,7 @@ use super::mark::{self, Marking};
 use super::names::{
     self, AWAITS_RESTORE, IMPORT_TAG, MARK_RECORD, MEMBER, MOVING, UNASKED, UNFINISHED, inside,
 };
-use super::records::{Forcing, Record, Takeover};
+use super::records::{Forcing, Rebuild, Record, Takeover};
 use super::volume::Volume;
 
 /// Contents of a data folder at one moment.
@@ -51,6 +51,8 @@ pub(super) struct Aside {
     pub(super) is_unasked: bool,
     /// The mark in `member/` stands for it.
     pub(super) is_marked: bool,
+    /// Set if the node has given it up because of damage, without an order.
+    pub(super) rebuild: Option<Rebuild>,
 }
 
 /// Data of etcd in `member/`.
@@ -183,7 +185,13 @@ impl Data {
 impl Aside {
     fn read(volume: &dyn Volume, name: String) -> Self {
         let is_unasked = volume.size(&inside(&name, UNASKED)).is_some();
-        Self { data: Data::read(volume, &name), is_unasked, is_marked: mark::names(volume, &name), name }
+        Self {
+            data: Data::read(volume, &name),
+            is_unasked,
+            is_marked: mark::names(volume, &name),
+            rebuild: Rebuild::read(volume, &name),
+            name,
+        }
     }
 }
 

@@ -4,8 +4,10 @@ use std::fs;
 use std::path::Path;
 
 use raft_node::disk::real::{OpenError, open};
+use raft_node::startup::Home;
 
 use super::real::Directory;
+use super::rebuilds::RebuildLimit;
 use super::{DataFolder, FolderError, Orders, Refusal, Step};
 
 const AS_ETCD: Orders = Orders { is_etcd: true, is_joining: false, rebuild: false, force: super::Force::Off };
@@ -111,4 +113,35 @@ fn a_refusal_names_what_is_in_the_way() {
     assert!(
         matches!(refused, Err(FolderError::Refused(Refusal::Occupied { names, .. })) if names == ["old"])
     );
+}
+
+/// Sets a storage aside as a node does that cannot read its identity.
+fn rebuild(path: &Path, now_ms: u64) -> DataFolder {
+    let folder = create(path, &["files/identity"]);
+    folder.begin_rebuild(Home { cluster: 7, addresses: Vec::new(), is_newcomer: false }, now_ms).unwrap();
+    folder.repair(&|_| ()).unwrap();
+    folder
+}
+
+#[test]
+fn rebuilds_are_limited_by_their_rate_and_by_the_copies_that_stay() {
+    const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    for now_ms in [1, 2] {
+        assert_eq!(rebuild(path, now_ms).state().unwrap().rebuild_limit(now_ms), None);
+    }
+    let state = rebuild(path, 3).state().unwrap();
+    assert_eq!(state.rebuild_limit(4), Some(RebuildLimit::Rate));
+    assert_eq!(state.rebuild_limit(DAY_MS + 4), Some(RebuildLimit::Copies));
+    assert_eq!(state.spare_copies(7), [""; 0], "their cluster cannot be read");
+}
+
+#[test]
+fn a_rebuild_is_no_order_to_start_empty() {
+    let directory = tempfile::tempdir().unwrap();
+    let folder = rebuild(directory.path(), 1);
+    let standing = super::decision::standing(&folder.state().unwrap(), Orders::default());
+    assert!(standing.is_rebuilding && !standing.has_set_aside);
+    assert_eq!(standing.home.map(|home| home.cluster), Some(7));
 }

@@ -46,6 +46,9 @@ pub trait Volume: Send + Sync {
     /// Creates the file `UNFINISHED`, and then an empty storage in the place of an unfinished one.
     fn create(&self) -> Result<Disk, OpenError>;
 
+    /// Returns the number of bytes that the files in a folder take on the disk.
+    fn usage(&self, folder: &str) -> io::Result<u64>;
+
     /// Returns the space on the disk.
     fn space(&self) -> io::Result<DiskSpace>;
 

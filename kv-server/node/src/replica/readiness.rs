@@ -15,6 +15,8 @@ pub(crate) fn check_data(node: &Node<KvMachine>) -> Result<(), KvError> {
         return Ok(());
     }
     Err(match node.status().phase {
+        // Its process stays, so the operator must learn why.
+        phase if node.condition().is_stop_unrecorded => KvError::NotMember { phase: phase.to_string() },
         Phase::Draining | Phase::Stopped(_) => KvError::Draining,
         Phase::Running if !matches!(node.decision(), Decision::Wait(_)) => {
             KvError::NotMember { phase: "it has not received the cluster's data yet".to_owned() }
@@ -50,6 +52,12 @@ pub(crate) fn is_ready(node: &Node<KvMachine>, status: &Status) -> bool {
     status.is_ready()
         && status.last_log_index.unwrap_or_default() >= condition.due_index
         && condition.damaged_count == 0
+}
+
+/// Returns the reason if the node has stopped after a failure.
+pub(crate) fn failure(node: &Node<KvMachine>) -> Option<String> {
+    let Phase::Stopped(reason) = node.status().phase else { return None };
+    reason.failure().map(str::to_owned)
 }
 
 /// Returns a sentence while the disk does not complete its syncs.

@@ -46,6 +46,8 @@ pub struct Options {
     pub scrub_interval: Option<Duration>,
     /// Notified if the start repairs damaged data. The other members must be able to reach the node from then on.
     pub repairing: Arc<Notify>,
+    /// Number of repairs before this start that still count.
+    pub repair_count: u64,
     /// Log of changes and denied requests.
     pub audit: Option<Arc<dyn AuditLog>>,
     /// Size in bytes of all keys and values above which the alarm NOSPACE is raised.

@@ -21,6 +21,7 @@ impl Server {
             peer: self.peer.clone(),
             resolver,
             config,
+            backups: self.backups().cloned(),
             others,
         };
         self.runtime.spawn("place", applicant.run());

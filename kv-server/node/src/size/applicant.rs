@@ -15,6 +15,7 @@ use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
 
 use super::SizeConfig;
+use crate::backup::Backups;
 use crate::machine::KvMachine;
 
 /// Node that asks for its place.
@@ -24,6 +25,7 @@ pub(crate) struct Applicant {
     pub(crate) peer: Peer,
     pub(crate) resolver: Arc<dyn KnownAddresses>,
     pub(crate) config: SizeConfig,
+    pub(crate) backups: Option<Arc<Backups>>,
     /// Addresses at which the search for the leader begins.
     pub(crate) others: Vec<String>,
 }
@@ -44,6 +46,11 @@ impl Applicant {
             let status = self.node.status();
             if !needs_join(&status) {
                 logged = None;
+            } else if let Some(objection) = self.objection().await {
+                if logged.as_ref() != Some(&objection) {
+                    tracing::warn!("this node has no vote: {objection}");
+                }
+                logged = Some(objection);
             } else if let Some(answer) = self.ask(&status).await {
                 let problem = self.problem(answer);
                 // A learner that serves is where an operator wants it, or still catches up.
@@ -57,6 +64,10 @@ impl Applicant {
             }
             self.runtime.sleep(PAUSE).await;
         }
+    }
+
+    async fn objection(&self) -> Option<String> {
+        self.backups.as_ref().filter(|_| self.config.replaces_lost)?.objection_to_replacing().await
     }
 
     /// Returns the leader's answer; `None` if there is no leader, or it did not answer.

@@ -64,6 +64,8 @@ pub enum Advice {
     Salvage,
     /// Leave this clone stopped, or make it a member of its own.
     Discard,
+    /// Delete these folders inside the data folder, if the other members serve.
+    FreeSpace(Vec<String>),
 }
 
 impl Advice {
@@ -87,6 +89,7 @@ impl Advice {
             | Self::Replace { .. }
             | Self::SetAside
             | Self::Salvage
+            | Self::FreeSpace(_)
             | Self::Discard => Duration::ZERO,
         }
     }

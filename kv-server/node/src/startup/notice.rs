@@ -1,6 +1,7 @@
 //! The advice for each decision that an operator has to act on.
 
-use raft_node::startup::{Decision, Join, Refusal, Wait};
+use kv_client::calendar;
+use raft_node::startup::{Comparison, Decision, Extent, Join, Refusal, Wait};
 
 use super::advice::{Advice, Notice};
 use super::setup::StartupConfig;
@@ -30,6 +31,36 @@ pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) 
         None => cause,
     };
     Some(Notice { cause, advice })
+}
+
+/// Adds how much data each side has, if two histories meet. That changes with every write, so it is added last.
+pub(super) fn with_extents(server: &Server, decision: &Decision, notice: Notice) -> Notice {
+    let Some(Comparison { address, own_extent, other_extent, .. }) = server.node().comparison(decision)
+    else {
+        return notice;
+    };
+    let cause = format!(
+        "{}. This node has {}; {address} has {}",
+        notice.cause,
+        describe(own_extent),
+        describe(other_extent)
+    );
+    Notice { cause, ..notice }
+}
+
+fn describe(Extent { key_count, revision, written_ms, unapplied_count }: Extent) -> String {
+    let mut text = match key_count {
+        Some(1) => format!("1 key at revision {revision}"),
+        Some(count) => format!("{count} keys at revision {revision}"),
+        None => format!("revision {revision}"),
+    };
+    if let Some(written_ms) = written_ms {
+        text += &format!(", last written at {}", calendar::rfc3339(written_ms));
+    }
+    if unapplied_count > 0 {
+        text += &format!(", and up to {unapplied_count} more writes in its log");
+    }
+    text
 }
 
 /// Returns the advice for a node that needs these `members`. One whose name does not resolve was never asked, so its

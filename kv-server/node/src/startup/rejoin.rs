@@ -62,15 +62,29 @@ impl Rejoiner<'_> {
             _ => return Ok(Progress::Pending),
         };
         match join.lost {
-            Some(old) if join.is_rejoin || self.startup.replaces_lost() => self.tell_once(format!(
-                "{}. It takes its old place, with a new node id, once the other members are a quorum",
-                notice::lost(old)
-            )),
+            Some(old) if join.is_rejoin || self.startup.replaces_lost() => {
+                if let Some(objection) = self.objection().await {
+                    self.tell_once(format!(
+                        "{}. It does not take its old place: {objection}",
+                        notice::lost(old)
+                    ));
+                    return Ok(Progress::Pending);
+                }
+                self.tell_once(format!(
+                    "{}. It takes its old place, with a new node id, once the other members are a quorum",
+                    notice::lost(old)
+                ));
+            }
             None if join.home.is_newcomer => {}
             _ => return Ok(Progress::Pending),
         }
         self.members = join.home.addresses;
         self.ask(join.home.cluster, join.lost).await
+    }
+
+    /// Returns why the node needs an operator after all. `--rebuild` is the order of one.
+    async fn objection(&self) -> Option<String> {
+        self.server.backups().filter(|_| !self.startup.rebuild)?.objection_to_replacing().await
     }
 
     /// Completes an attempt that ended after the cluster had given this node its id, but before it gave it a vote.

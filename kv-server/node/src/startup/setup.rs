@@ -62,7 +62,7 @@ pub struct StartupConfig {
     pub folder: DataFolder,
     /// Result of [`DataFolder::prepare`].
     pub standing: Standing,
-    /// An empty node replaces the member whose data it has lost.
+    /// An empty node replaces the member whose data it has lost, and a node sets data aside that it cannot repair.
     pub replace_lost: bool,
     /// An operator has asked for that now, and for the check of all data.
     pub rebuild: bool,
@@ -99,6 +99,10 @@ impl StartupConfig {
     /// Returns whether the settings let an empty node replace its lost self.
     pub(super) fn replaces_lost(&self) -> bool {
         self.options.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
+    }
+
+    pub(super) fn tell_not_rebuilt(&self, obstacle: &str) {
+        self.surroundings.tell(&format!("this member does not rebuild itself, because {obstacle}"));
     }
 
     /// Opens a client for the nodes at these addresses.

@@ -20,20 +20,21 @@ pub(super) struct JournaledHandle {
     /// Provides the faults and the duration of syncs.
     handle: Handle,
     /// The store, or the reason why it could not be opened. Every call fails with that.
-    opened: Result<Opened, String>,
+    opened: Result<Opened, (io::ErrorKind, String)>,
     opened_at: Instant,
 }
 
 impl JournaledHandle {
     pub(super) fn open(handle: Handle, disk: &mut JournaledDisk) -> Self {
-        let opened = disk.open().map_err(|error| format!("the store cannot be opened: {error}"));
+        let opened =
+            disk.open().map_err(|error| (error.kind(), format!("the store cannot be opened: {error}")));
         Self { opened_at: handle.runtime.now(), handle, opened }
     }
 
     /// Returns the store with its clock set. Fails if the disk does.
     fn opened(&self) -> io::Result<&Opened> {
         drop(self.handle.state()?);
-        let opened = self.opened.as_ref().map_err(|reason| io::Error::other(reason.clone()))?;
+        let opened = self.opened.as_ref().map_err(|(kind, reason)| io::Error::new(*kind, reason.clone()))?;
         opened.scheduler.set_time(self.handle.runtime.now() - self.opened_at);
         Ok(opened)
     }

@@ -8,15 +8,45 @@ use super::verdict::Decision;
 use crate::storage::ancestry::Ancestry;
 use crate::storage::history::Relation;
 
-/// This node's data beside that of another one. It has no current revisions, so it stays the same while one side serves.
+/// This node's data beside that of another one. Its text leaves the extents out, so it stays the same while one side serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// Address of the other node.
     pub address: String,
     /// Relation of this node's data to the other's.
     pub relation: Relation,
+    /// Amount of this node's data.
+    pub own_extent: Extent,
+    /// Amount of the other node's data.
+    pub other_extent: Extent,
     own: Side,
     other: Side,
+}
+
+/// Amount of a node's data. It is only for people.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// `None` if the node runs an earlier version.
+    pub key_count: Option<u64>,
+    /// Revision of the applied state.
+    pub revision: u64,
+    /// Wall clock of that revision in milliseconds since the Unix epoch, if it is known.
+    pub written_ms: Option<u64>,
+    /// Number of log entries that the other fields do not include yet, as before a start.
+    pub unapplied_count: u64,
+}
+
+impl Extent {
+    fn of(node: &Report) -> Self {
+        let info = &node.info;
+        let log_end = info.last_entry.filter(|_| !info.serves).map_or(0, |last| last.position.index());
+        Self {
+            key_count: info.key_count,
+            revision: info.revision,
+            written_ms: info.written_ms,
+            unapplied_count: log_end.saturating_sub(info.applied.index()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +70,8 @@ impl Comparison {
         Some(Self {
             address: peer.place().to_owned(),
             relation: own.compare(peer),
+            own_extent: Extent::of(own),
+            other_extent: Extent::of(peer),
             own: side(own),
             other: side(peer),
         })
@@ -48,7 +80,7 @@ impl Comparison {
 
 impl fmt::Display for Comparison {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { address, relation, own, other } = self;
+        let Self { address, relation, own, other, .. } = self;
         match relation {
             Relation::Newer => {
                 write!(f, "This node has the newest data, and {address} has an older or empty state")

@@ -68,7 +68,10 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
         peer.info.membership.iter().find(|member_info| Some(member_info.name) == lost && !peer.is_terse);
     // A blank cluster may be the one that is being founded with this node.
     let awaits_adding = known.is_none() && peer.expects(facts.own.place()) && !peer.is_blank();
+    let has_given_up_data = facts.settings.has_set_aside
+        || facts.settings.home.as_ref().is_some_and(|former| former.cluster == home.cluster);
     Join {
+        may_be_unmounted: !has_given_up_data,
         home,
         is_remembered: lost.is_some() || awaits_adding,
         lost_member: member_info.map(|member_info| member_info.member),

@@ -68,6 +68,8 @@ pub struct Join {
     pub serves: bool,
     /// The node takes its place without an operator.
     pub is_rejoin: bool,
+    /// Nothing shows that the folder is the member's real one. A volume that is not mounted may have newer data.
+    pub may_be_unmounted: bool,
 }
 
 /// Cause of a wait.

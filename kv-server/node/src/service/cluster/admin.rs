@@ -16,7 +16,7 @@ use raft_node::host::HistoryUse;
 use raft_node::machine::StateMachine;
 use raft_node::outcome::{Consistency, ReadError};
 use raft_node::spans::Span;
-use raft_node::status::{LogPosition, MemberStatus, Phase};
+use raft_node::status::{LogPosition, MemberStatus};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::PeerInfo;
@@ -133,7 +133,8 @@ pub(crate) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
 
 /// Returns whether the node is [alive](liveness), its disk completes its syncs, and its audit file works.
 pub(crate) async fn health_local(service: &Service, running: &Running, deadline: Instant) -> Health {
-    match readiness::stall(&running.node).or_else(|| Some(service.audit_fault()?.to_string())) {
+    let fault = readiness::failure(&running.node).or_else(|| readiness::stall(&running.node));
+    match fault.or_else(|| Some(service.audit_fault()?.to_string())) {
         Some(reason) => Health { healthy: false, reason: Some(reason) },
         None => liveness(running, deadline).await,
     }
@@ -142,8 +143,10 @@ pub(crate) async fn health_local(service: &Service, running: &Running, deadline:
 /// Returns whether the node has no need of a restart. This requires that the process answers, that it has not
 /// stopped after a failure, and that it can read a row. A quorum is not required.
 pub(crate) async fn liveness(running: &Running, deadline: Instant) -> Health {
-    let reason = match running.node.status().phase {
-        Phase::Stopped(reason) if reason.failure().is_some() => Some(reason.to_string()),
+    let reason = match readiness::failure(&running.node) {
+        // A restart would forget why the node has stopped.
+        Some(_) if running.node.condition().is_stop_unrecorded => None,
+        Some(reason) => Some(reason),
         // A restart does not help such a disk, and a read could hang on it.
         _ if running.node.condition().stalled_for.is_some() => None,
         _ => match running.node.read(Consistency::Stale, deadline, |rows| rows.get(b"")).await {

@@ -143,11 +143,12 @@ impl Console {
             Advice::MountData(address) => format!(
                 "Stop this node, check that the right volume is mounted at {}, and start it again. If the cluster here is \
                  the one that you want, stop {address} and the other members that wait, run `kv-server set-aside DIR` \
-                 there, and start them, which gives up their data. If they are gone for good, use `kv-server recover` \
-                 or --force-new-cluster here. \
+                 there, and start them, which gives up their data. If they are gone for good, use --force-new-cluster here, \
+                 or `{}`. \
                  If this member's volume is lost, give up the writes made here: stop this node, \
                  run this, and start it again:\n  {set_aside}",
-                self.data.display()
+                self.data.display(),
+                self.keep()
             ),
             Advice::Reclaim(folder) if folder == MEMBER => format!(
                 "Start the other members. If none of them has data any more, go back to the moment of the swap, which gives up \
@@ -155,17 +156,17 @@ impl Console {
             ),
             Advice::Reclaim(folder) => format!(
                 "Start the other members. If none of them has data any more, find the one that is furthest ahead with \
-                 `kv-server recover {source} --dry-run`. Stop that one, run this there, and start it again. The first command \
-                 alone gives up those keys:\n  {set_aside} && kv-server recover {source} --data {data} --id {id} --members {members}",
-                source = data_folder::quoted(&self.data.join(folder)),
-                data = data_folder::quoted(&self.data),
-                id = self.id,
-                members = quote(&format!("{}={}", self.id, self.address)),
+                 `kv-server recover {} --dry-run`. Stop that one, run this there, and start it again. The first command \
+                 alone gives up those keys:\n  {}",
+                data_folder::quoted(&self.data.join(folder)),
+                self.recover(folder),
             ),
             Advice::Choose(members) => format!(
-                "To keep this data, start the other members ({}). If that cluster has taken over on purpose, give up the \
+                "To keep this data, start the other members ({}). If they are lost, stop this node and the other cluster, set \
+                 that cluster's data aside, and run `{}` here. If that cluster has taken over on purpose, give up the \
                  writes that only this node has: stop it, type this, and start it again:\n  {set_aside}",
-                members.join(", ")
+                members.join(", "),
+                self.keep()
             ),
             Advice::Add(members) => format!("Type this:\n  {}", add(members)),
             Advice::TakeBack(members) => format!("Stop it, or take it back:\n  {}", add(members)),
@@ -183,21 +184,50 @@ impl Console {
             Advice::FinishReplacing { id, members } => {
                 format!("If the command has ended, type it again:\n  {} member replace {id}", client(members))
             }
+            Advice::FreeSpace(folders) => {
+                let paths: Vec<String> =
+                    folders.iter().map(|it| data_folder::quoted(&self.data.join(it))).collect();
+                format!(
+                    "Enlarge the disk. Or, if the other members serve and you need nothing from that data, delete it:\n  rm -r {}",
+                    paths.join(" ")
+                )
+            }
             // These end the process, and an error is one line.
             Advice::SetAside => format!(
                 "To keep this data, and give up the writes that only the other members have, stop them, set their data aside, \
-                 and make a new cluster from this folder with `kv-server recover`. To take their data, and give up the \
-                 writes that only this node has, type this while it is stopped, and start it again: {set_aside}"
+                 and run `{}` here. To take their data, and give up the \
+                 writes that only this node has, type this while it is stopped, and start it again: {set_aside}",
+                self.keep()
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (docs/guides/disaster-recovery.md, \"Two histories\", shows how to \
-                 read them). To rejoin without them, type this, and start it again: {set_aside}"
+                 read them). To keep this data instead of the other side's, stop the other members, set their data aside, and run \
+                 `{}` here. To rejoin without these writes, type this, and start it again: {set_aside}",
+                self.keep()
             ),
             Advice::Discard => format!(
                 "Two copies must not vote. To make this node another member, type this, give it a name or id of its \
                  own, and add it: {set_aside}"
             ),
         }
+    }
+
+    /// Returns the commands that make a new cluster of the node's present data.
+    fn keep(&self) -> String {
+        let next = data_folder::at(&self.data).next_aside();
+        self.recover(next.as_deref().unwrap_or("set-aside-N"))
+    }
+
+    /// Returns the commands that make a new cluster of the data in a set-aside folder.
+    fn recover(&self, folder: &str) -> String {
+        format!(
+            "{} && kv-server recover {} --data {} --id {} --members {}",
+            self.set_aside(),
+            data_folder::quoted(&self.data.join(folder)),
+            data_folder::quoted(&self.data),
+            self.id,
+            quote(&format!("{}={}", self.id, self.address)),
+        )
     }
 
     fn set_aside(&self) -> String {

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use kv_client::{Client, SystemNames};
 use kv_http::{Address, UnixAddress};
+use kv_server::folder::real::usage;
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
 use rpc_core::driver::udp::UdpSocket;
@@ -141,7 +142,7 @@ impl Process for ThisProcess {
     }
 
     fn data_size(&self) -> Option<u64> {
-        metrics::size(&self.data).ok()
+        usage(&self.data).ok()
     }
 
     fn folder(&self) -> PathBuf {

@@ -296,13 +296,14 @@ async fn start(
     let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
     let disk = tokio::select! {
         biased;
-        disk = open_disk(&startup.runtime, data, startup.options.memory) => disk,
+        disk = open_disk(startup, data) => disk,
         signal = signals.next() => {
             tracing::info!(%signal, "stopped while waiting for space");
             return Ok(None);
         }
     };
     let failed = |error| Exit::Start { folder: data.to_owned(), error };
+    let opened = disk.as_ref().ok().cloned();
     let started = match disk {
         Ok(disk) => tokio::select! {
             biased;
@@ -312,16 +313,18 @@ async fn start(
         Err(exit) => Err(exit),
     };
     let Some(damage) = started.as_ref().err().and_then(Exit::damage) else { return started.map(Some) };
-    let exit = match startup.after_damage().await {
+    let next = tokio::select! {
+        biased;
+        next = startup.after_damage(opened.as_ref(), &damage) => next,
+        _ = signals.next() => AfterDamage::Keep,
+    };
+    let exit = match next {
         AfterDamage::Keep => return started.map(Some),
         AfterDamage::Needed(refusal) => {
             output::tell(&damage);
             not_rebuilt(data, &refusal)
         }
-        AfterDamage::End(end) => {
-            output::tell(&damage);
-            exit_of(end, console)
-        }
+        AfterDamage::End(end) => exit_of(end, console),
     };
     Err(exit)
 }
@@ -382,19 +385,20 @@ pub(crate) fn force(has_flag: bool) -> Force {
 const FORCE_CONFIRMED: &str = "_KV_FORCE_CONFIRMED";
 
 /// Opens the data folder. Waits while there is too little space to open it safely.
-async fn open_disk(runtime: &Runtime, folder: &Path, memory: Option<u64>) -> Result<Disk, Exit> {
-    let journal_size_max = memory.map_or(u64::MAX, kv_server::memory::journal_file_size);
+async fn open_disk(startup: &StartupConfig, folder: &Path) -> Result<Disk, Exit> {
+    let journal_size_max = startup.options.memory.map_or(u64::MAX, kv_server::memory::journal_file_size);
     let mut is_logged = false;
     loop {
         match disk::real::open_within(folder, journal_size_max) {
             Err(error @ OpenError::NoSpace { .. }) => {
                 if !std::mem::replace(&mut is_logged, true) {
                     tracing::error!(%error, "waiting for space");
+                    startup.advise_on_space();
                 }
             }
             opened => return opened.map_err(Exit::Disk),
         }
-        runtime.sleep(SPACE_PAUSE).await;
+        startup.runtime.sleep(SPACE_PAUSE).await;
     }
 }
 

@@ -199,7 +199,10 @@ impl Members {
         if self.inherited.is_none() {
             text += "\n\
                      # While users are on, members and status need a login. Old clients of etcd may need `false`.\n\
-                     strict_auth = true\n";
+                     strict_auth = true\n\
+                     \n\
+                     # A member whose data is lost or damaged copies it from the others, if they are a quorum.\n\
+                     replace_lost = true\n";
         }
         text += "\n";
         text += &self.backups.as_ref().map_or_else(|| BACKUPS_OFF.to_owned(), Backups::settings);

@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus};
+use kv_server::folder::real::usage;
 use kv_server::measure::{FAILURES, Measures, Method, WRITES};
 use kv_server::server::{QuotaUse, Server};
 use prometheus_client::collector::Collector;
@@ -42,7 +40,7 @@ pub(super) fn text(server: &Server, folder: &Path) -> String {
     let sheet = Sheet {
         id: label(node.status.id),
         // A scrape must not hang on the disk whose stall it reports.
-        data_size: if node.stalled_for.is_none() { size(folder).ok() } else { None },
+        data_size: if node.stalled_for.is_none() { usage(folder).ok() } else { None },
         node,
         peers,
         backups,
@@ -81,28 +79,6 @@ fn add_missing_outcomes(requests: &mut BTreeMap<&'static str, Method>) {
         }
     }
 }
-
-/// Returns the number of bytes that the files in a folder take.
-pub(super) fn size(folder: &Path) -> io::Result<u64> {
-    let mut sum = 0;
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        let taken = entry.metadata().and_then(|metadata| match metadata.is_dir() {
-            true => size(&entry.path()),
-            false => Ok(metadata.blocks() * BLOCK_SIZE),
-        });
-        match taken {
-            // The node has removed it meanwhile, or it is the `lost+found` of a volume.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {}
-            taken => sum += taken?,
-        }
-    }
-    Ok(sum)
-}
-
-/// Unit in which the system counts the space of a file, in bytes.
-const BLOCK_SIZE: u64 = 512;
 
 /// Metrics at one moment.
 #[derive(Debug)]
