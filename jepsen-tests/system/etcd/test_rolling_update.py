@@ -13,7 +13,7 @@ from .load import KEYS, Renewer, Watcher, Worker, Writer
 from .messages import Message
 
 # The commits that an update starts from, each with its last format level.
-RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8, "679ab68": 9}
+RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8, "679ab68": 9, "5e8baa8": 10}
 NEW_LEVEL = 10
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
@@ -141,12 +141,16 @@ def test_rolling_update(rig: Rig, commit: str, released: Path) -> None:
     # The released nodes do not report the format level that leases need.
     eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))
 
+    level = RELEASES[commit]
+    # A setting holds nothing back if there is no higher level.
+    holds = ["setting"] * len(cluster.ids) if level < NEW_LEVEL else []
+
     update = Update(cluster)
-    update.roll("update with the level held", programs, held_at=RELEASES[commit])
-    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
+    update.roll("update with the level held", programs, held_at=level)
+    update.expect_format(level, holds)
     update.roll("back to the released version", released)
-    update.roll("update again", programs, held_at=RELEASES[commit])
-    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
+    update.roll("update again", programs, held_at=level)
+    update.expect_format(level, holds)
     update.roll("release of the hold", programs)
     update.expect_format(NEW_LEVEL, [])
     update.finish()

@@ -87,6 +87,11 @@ async fn the_data_of_release_679ab68_is_read() {
     check_release("679ab68").await;
 }
 
+#[tokio::test]
+async fn the_data_of_release_5e8baa8_is_read() {
+    check_release("5e8baa8").await;
+}
+
 async fn check_release(commit: &str) {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
