@@ -4,6 +4,7 @@
 mod cli;
 
 /// Bulk commands allocate for each request, which is slow with the allocators of glibc and musl.
+#[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -107,6 +107,23 @@ fn nothing_above_the_drivers_uses_tokios_watch() {
     assert!(users.is_empty(), "tokio::sync::watch:\n{}", users.join("\n"));
 }
 
+/// Cargo allows one version of a native library in a program, so an allocator would exclude the programs that have their own.
+#[test]
+fn no_library_brings_an_allocator() {
+    let mut tree = std::process::Command::new(env!("CARGO"));
+    tree.args(["tree", "--frozen", "--edges=normal,build", "--prefix=none", "--workspace"]);
+    tree.args(["--exclude=jepsen-tests", "--exclude=kv-allocator"]);
+    tree.arg("--features=kv-server/client,kv-client/embedded-cli");
+    let output = tree.current_dir(env!("CARGO_MANIFEST_DIR")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let tree = String::from_utf8(output.stdout).unwrap();
+    let crates: Vec<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert!(crates.contains(&"kv-client") && crates.contains(&"sled"), "{tree}");
+    let is_allocator = |name: &&str| name.contains("malloc") || *name == "allocation-counter";
+    assert_eq!(crates.into_iter().find(is_allocator), None);
+}
+
 #[test]
 fn no_manifest_plants_a_bug() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace");

@@ -1,6 +1,14 @@
 //! The process itself: its threads, signals, user, log and exit code. It calls no command.
 
+#[cfg(feature = "mimalloc")]
 pub(crate) mod allocator;
+/// The system's allocator has no settings.
+#[cfg(not(feature = "mimalloc"))]
+pub(crate) mod allocator {
+    pub(crate) fn use_one_delay() {}
+
+    pub(crate) fn configure(_memory: Option<u64>) {}
+}
 pub(crate) mod exit;
 mod json_log;
 pub(crate) mod notify;
