@@ -14,6 +14,8 @@ class BootTimer:
     def __init__(self) -> None:
         self._sleepers: set[asyncio.Future[None]] = set()
         self._is_ticking = False
+        self.late_ms = 0.0
+        """Delay of the last tick."""
 
     async def sleep(self, seconds: float, unless: asyncio.Future[None]) -> None:
         """Sleeps at most this long, or until `unless` is done. The caller must check the time afterwards."""
@@ -28,7 +30,8 @@ class BootTimer:
 
     def _tick(self, previous_ms: int) -> None:
         now_ms = boot_ms()
-        if (now_ms - previous_ms) / 1000 > TICK + LATE:
+        self.late_ms = max(0.0, now_ms - previous_ms - TICK * 1000)
+        if self.late_ms > LATE * 1000:
             while self._sleepers:
                 self._sleepers.pop().set_result(None)
 

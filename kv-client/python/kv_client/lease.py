@@ -17,6 +17,7 @@ from .session import boot_ms
 from .timeouts import TIMEOUT_MAX
 
 PAUSE_MIN, PAUSE_MAX = 0.01, 1.0  # seconds after a renewal that failed
+RENEWAL_STEPS = 4  # connecting and asking, each with its answer
 
 T = TypeVar("T")
 log = logging.getLogger("kv_client")
@@ -112,8 +113,8 @@ class AsyncLease:
         while not self.is_lost:
             begun_ms = boot_ms()
             age_ms = begun_ms - self._renewed_ms
-            if age_ms < self._ttl_ms / 3:
-                await self._sleep_until(self._ttl_ms / 3)
+            if age_ms < self._due_ms():
+                await self._sleep_until(self._due_ms())
                 continue
 
             left = min(max(PAUSE_MIN, (self._trusted_ms() - age_ms) / 1000), TIMEOUT_MAX)
@@ -138,6 +139,10 @@ class AsyncLease:
             self._end()
         elif not self.is_lost:
             self._ttl_ms, self._renewed_ms = ttl_ms, begun_ms
+
+    def _due_ms(self) -> float:
+        """The age at which a renewal begins. If timers are late, each of its steps may be as late, so it begins earlier."""
+        return max(self._ttl_ms / 12, self._ttl_ms / 3 - RENEWAL_STEPS * self._client._timer.late_ms)
 
     def _trusted_ms(self) -> float:
         return self._ttl_ms * 2 / 3

@@ -215,6 +215,8 @@ class Pursuit:
                 then = Next.STOP if error.code in FINAL else Next.ELSEWHERE
         if isinstance(error, RpcError) and error.code in SILENCE:
             self.nodes.is_silent(address)
+            # The attempt has waited already. A process that is paused again and again has no time to lose in between.
+            pause = max(0.0, attempt.begun + pause - now)
         elif then == Next.ELSEWHERE:
             self.nodes.avoid(address, DETOUR)
         if wanted is not None:

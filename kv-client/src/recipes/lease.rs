@@ -162,6 +162,8 @@ impl Drop for KeptLease {
 /// Renews a lease until it is lost.
 async fn renew(client: Client, request: RenewRequest, shared: Arc<Shared>) {
     let runtime = client.runtime();
+    // If timers are late, each step of a renewal may be as late. It then begins earlier, and has more time.
+    let mut margin = Duration::ZERO;
     loop {
         let (ttl, last) = {
             let countdown = shared.countdown();
@@ -172,8 +174,8 @@ async fn renew(client: Client, request: RenewRequest, shared: Arc<Shared>) {
         if age >= trusted(ttl) {
             return;
         }
-        if age >= ttl / 3 {
-            let timeout = client.timeout().min(trusted(ttl) - age);
+        if age + margin >= ttl / 3 {
+            let timeout = client.timeout().saturating_add(margin).min(trusted(ttl) - age);
             match client.with_timeout(timeout).renew(request).await {
                 Ok(answer) => {
                     let now = runtime.boot_time();
@@ -187,7 +189,10 @@ async fn renew(client: Client, request: RenewRequest, shared: Arc<Shared>) {
                 Err(_) => {}
             }
         }
+
+        let asleep = runtime.now();
         runtime.sleep(pause(ttl)).await;
+        margin = (runtime.now() - asleep).saturating_sub(pause(ttl)) * RENEWAL_STEPS;
     }
 }
 
@@ -265,6 +270,8 @@ fn pause(ttl: Duration) -> Duration {
     (ttl / 12).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
+/// Steps of a renewal: connecting and asking, each with its answer.
+const RENEWAL_STEPS: u32 = 4;
 /// Minimum interval at which the clock is read.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Maximum interval at which the clock is read, and maximum delay with which a suspension is noticed.

@@ -138,3 +138,20 @@ fn a_wall_clock_that_is_set_ends_no_lease() {
         }
     });
 }
+
+#[test]
+fn a_holder_that_is_paused_again_and_again_keeps_its_lease() {
+    let (world, _table, [client]) = world(9);
+    let slow = LinkPolicy { delay_min_us: 1_000, delay_max_us: 1_000, ..LinkPolicy::default() };
+    world.set_link(1, CLIENT, slow);
+    let pass = |time| world.run(world.observer().sleep(time));
+    let lease = world.run(async move { client.grant(Duration::from_secs(45)).await.unwrap() });
+    for step in 0..20 {
+        world.pause(CLIENT);
+        pass(Duration::from_secs(6));
+        world.resume(CLIENT);
+        // Too short for any answer.
+        pass(Duration::from_micros(1));
+        assert!(!lease.is_lost(), "step {step}");
+    }
+}

@@ -85,9 +85,9 @@ class Peer(peer.Peer):
         if not self._is_dropped():
             super().transmit(datagram, address)
 
-    def datagram_received(self, datagram, address):
+    def on_datagram(self, datagram, address):
         if not self._is_dropped():
-            super().datagram_received(datagram, address)
+            super().on_datagram(datagram, address)
 
     def _is_dropped(self):
         is_dropped = self.dice.random() < self.loss

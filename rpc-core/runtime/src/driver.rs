@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 mod datagram;
 pub mod fault;
 pub mod names;
+mod pauses;
 pub mod system;
 pub mod udp;
 pub mod usage;

@@ -137,6 +137,13 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Returns a number that rises after the whole process has stood still for more than 2 s, if that can be told from a
+    /// blocked thread.
+    #[doc(hidden)]
+    fn pause_count(&self) -> Option<u64> {
+        None
+    }
+
     /// Records an event in the trace of a simulation. Real machines have no trace: the default does nothing.
     fn trace(&self, _event: &dyn Fn() -> String) {}
 }
@@ -278,6 +285,12 @@ impl Runtime {
     #[doc(hidden)]
     pub fn nonce(&self) -> u64 {
         self.backend.hardware_random().unwrap_or_else(|| self.random_u64())
+    }
+
+    /// As [`Backend::pause_count`]. Pauses before the first call may not count.
+    #[doc(hidden)]
+    pub fn pause_count(&self) -> Option<u64> {
+        self.backend.pause_count()
     }
 
     /// Records an event in the trace of a simulation; `event` is not called on a real machine.

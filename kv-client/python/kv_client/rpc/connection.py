@@ -390,7 +390,9 @@ class Connection:
                         return
         except Malformed as violation:
             self.close(2, str(violation))
-        self.flush()
+        # Reading needs no nonce. So after a pause, the timer ends the connection only once the waiting answers are read.
+        if not self.restores.is_restored():
+            self.flush()
 
     def has_room(self, frames: list[Frame]) -> bool:
         """Whether there is memory for what a packet brings; if not it counts as lost."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from typing import Any, List, Optional, Type, TypeVar, cast
+from typing import Any, List, Optional, Type, TypeVar
 
 from . import wire
 from .connection import Address, Connection
@@ -17,6 +17,8 @@ from .wire import INIT, REPLY, RETRY, VERSIONS, Long, Malformed, Reader, setup_p
 
 SETUP_TIMEOUT = 5.0
 RETRIES_MAX = 4
+BACKLOG_MAX = 128  # datagrams that one turn of the event loop reads
+DATAGRAM_SIZE_MAX = 65_535
 
 AnyPeer = TypeVar("AnyPeer", bound="Peer")
 
@@ -77,10 +79,18 @@ class Peer(asyncio.DatagramProtocol):
         self.attempts: dict[int, Attempt] = {}
         self.connections: dict[int, Connection] = {}
         self.transport: Optional[asyncio.DatagramTransport] = None
+        self._socket: Optional[socket.socket] = None
 
     async def bind(self: AnyPeer, address: Address = ("127.0.0.1", 0), family: int = socket.AF_INET) -> AnyPeer:
-        loop = asyncio.get_running_loop()
-        await loop.create_datagram_endpoint(lambda: self, local_addr=cast(Any, address), family=family)
+        own = socket.socket(family, socket.SOCK_DGRAM)
+        try:
+            own.setblocking(False)
+            own.bind(address)
+        except OSError:
+            own.close()
+            raise
+        self._socket = own
+        await asyncio.get_running_loop().create_datagram_endpoint(lambda: self, sock=own)
         return self
 
     def close(self) -> None:
@@ -106,6 +116,23 @@ class Peer(asyncio.DatagramProtocol):
         """A datagram that could not be sent counts as lost."""
 
     def datagram_received(self, datagram: bytes, address: Address) -> None:
+        self.on_datagram(datagram, address)
+
+        # asyncio reads one datagram per turn. While the loop is blocked, the other side repeats its packets, so a loop that
+        # gets few turns would never reach the answer behind them.
+        for _ in range(BACKLOG_MAX):
+            waiting = self._next_datagram()
+            if not waiting:
+                break
+            self.on_datagram(*waiting)
+
+    def _next_datagram(self) -> Optional[tuple[bytes, Address]]:
+        try:
+            return self._socket.recvfrom(DATAGRAM_SIZE_MAX) if self._socket else None
+        except OSError:  # None is waiting, or the socket is closed.
+            return None
+
+    def on_datagram(self, datagram: bytes, address: Address) -> None:
         if len(datagram) < wire.SHORT_HEADER + wire.TAG:
             return
         if datagram[0] & 0xC0 == 0x40:

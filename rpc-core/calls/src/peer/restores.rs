@@ -1,5 +1,5 @@
 //! Notices that this process may have been restored from a snapshot: its wall clock has jumped against its monotonic
-//! clock, or both show a pause.
+//! clock, or both show a pause of the whole process. A task that blocks the runtime is no sign of a restore.
 //!
 //! Other copies may have used its connections since. A request on one of those would have an unknown outcome, and any
 //! packet would repeat a nonce of the encryption. So they end before anything is sent. Correct answers do not depend on
@@ -22,15 +22,18 @@ pub(super) struct Restores {
     due: Instant,
     /// Without encryption, a pause does no harm.
     is_encrypted: bool,
+    /// [`Runtime::pause_count`] at the last regular look.
+    pause_count: Option<u64>,
 }
 
 impl Restores {
     pub(super) fn watch(&mut self, conn: ConnId, endpoint: &Endpoint, runtime: &Runtime, now: Instant) {
+        self.is_encrypted |= endpoint.is_encrypted();
         if self.conns.is_empty() {
             self.offset_ms = offset_ms(runtime, now);
             self.due = now + LOOK_INTERVAL;
+            self.pause_count = self.count_pauses(runtime);
         }
-        self.is_encrypted |= endpoint.is_encrypted();
         self.conns.insert(conn);
     }
 
@@ -52,13 +55,22 @@ impl Restores {
     ) -> Option<BTreeSet<ConnId>> {
         let before_ms = std::mem::replace(&mut self.offset_ms, offset_ms(runtime, now));
         let has_jumped = self.offset_ms.abs_diff(before_ms) > JUMP_MS_MAX;
-        let has_paused = self.is_encrypted && now > self.due + DELAY_MAX;
 
+        let mut has_paused = false;
         if now >= self.due {
+            let pause_count = self.count_pauses(runtime);
+            let has_kept_running = pause_count.is_some() && pause_count == self.pause_count;
+            has_paused = self.is_encrypted && now > self.due + DELAY_MAX && !has_kept_running;
+
+            self.pause_count = pause_count;
             self.due = now + LOOK_INTERVAL;
             self.conns.retain(|conn| endpoint.knows(*conn));
         }
         (has_jumped || has_paused).then(|| std::mem::take(&mut self.conns))
+    }
+
+    fn count_pauses(&self, runtime: &Runtime) -> Option<u64> {
+        if self.is_encrypted { runtime.pause_count() } else { None }
     }
 }
 

@@ -6,13 +6,14 @@
 )]
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::Thread;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::oneshot;
 
+use super::pauses::Pauses;
 use crate::{Abort, Backend, BootTime, BoxFuture, Instant, Runtime};
 
 /// Returns the runtime of this process. Tasks are spawned on the tokio runtime of `handle`.
@@ -34,6 +35,8 @@ struct System {
     /// [`monotonic_ns`] just before `origin`, so that no sleep ends before its deadline.
     origin_ns: Option<u64>,
     handle: tokio::runtime::Handle,
+    /// Started on first use, because most programs do not need its thread.
+    pauses: OnceLock<Arc<Pauses>>,
     /// Closes the channel when this value is dropped.
     _kept: Option<oneshot::Sender<()>>,
 }
@@ -41,7 +44,7 @@ struct System {
 impl System {
     fn new(handle: tokio::runtime::Handle, kept: Option<oneshot::Sender<()>>) -> Self {
         let origin_ns = monotonic_ns();
-        Self { origin: std::time::Instant::now(), origin_ns, handle, _kept: kept }
+        Self { origin: std::time::Instant::now(), origin_ns, handle, pauses: OnceLock::new(), _kept: kept }
     }
 }
 
@@ -86,11 +89,15 @@ impl Backend for System {
         getrandom::fill(bytes).expect("the system's random generator works");
     }
 
+    fn pause_count(&self) -> Option<u64> {
+        Some(self.pauses.get_or_init(Pauses::start).look())
+    }
+
     /// This generator has no state in memory, so neither a fork nor the snapshot of a machine copies it.
     #[cfg(target_arch = "x86_64")]
     fn hardware_random(&self) -> Option<u64> {
         // The check of the processor is slow in a virtual machine.
-        static GENERATOR: std::sync::OnceLock<Option<rdrand::RdRand>> = std::sync::OnceLock::new();
+        static GENERATOR: OnceLock<Option<rdrand::RdRand>> = OnceLock::new();
         let mut generator = (*GENERATOR.get_or_init(|| rdrand::RdRand::new().ok()))?;
         // Faulty processors report success with these two numbers.
         rand_core::TryRng::try_next_u64(&mut generator).ok().filter(|number| ![0, u64::MAX].contains(number))
