@@ -235,3 +235,30 @@ fn a_quiet_watch_gets_notices_of_progress_if_it_asks_for_them() {
         },
     );
 }
+
+#[test]
+fn a_watch_begins_at_the_current_revision_after_the_whole_history_is_forgotten() {
+    on_port(async |port: Port| {
+        for (key, value) in [("fon", "1"), ("foo", "2"), ("foo", "3")] {
+            port.put(key, value).await;
+        }
+        port.forget(12, 0).await;
+        let watch = async |start: u64| {
+            let request = json!({"key": "Zg==", "range_end": "Zw==", "start_revision": start});
+            let body = Bytes::from(json!({"create_request": request}).to_string());
+            let response = port.client().await.begin("POST", "/v3/watch", &[], body.into()).await;
+            let mut lines = Lines::new(response.into_body());
+            assert_eq!(next(&mut lines).await, json!({"created": true}));
+            lines
+        };
+        assert_eq!(next(&mut watch(12).await).await["compact_revision"], "13");
+
+        let mut lines = watch(13).await;
+        port.put("foo", "4").await;
+        for revision in ["13", "14"] {
+            let answer = next(&mut lines).await;
+            assert_eq!(answer["events"].as_array().map(Vec::len), Some(1), "{answer}");
+            assert_eq!(answer["events"][0]["kv"]["mod_revision"], revision);
+        }
+    });
+}
