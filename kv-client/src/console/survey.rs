@@ -120,6 +120,10 @@ impl<'a> Survey<'a> {
     /// Returns why the cluster cannot rely on a voter, as the predicate of a sentence.
     fn problem_of(&self, voter: &Member, leader: &Status, learners: &[Learner]) -> Option<String> {
         let own = self.status_of(voter);
+        // The leader still counts the last answers of the earlier incarnation.
+        if own.is_none() && self.statuses().any(|status| status.id == voter.id && status.cluster.is_none()) {
+            return Some("does not answer the leader: its node runs without its data".to_owned());
+        }
         if let Some(problem) = own.and_then(disk_problem) {
             return Some(problem);
         }

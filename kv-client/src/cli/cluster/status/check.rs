@@ -29,7 +29,9 @@ pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) ->
     let asked = nodes::find(context, timeout).await;
     let is_any_silent = leader(&asked).is_some_and(|leader| {
         let mut voters = leader.members.iter().filter(|member| member.voter);
-        voters.any(|voter| answered(&asked).all(|status| status.id != voter.id))
+        voters.any(|voter| {
+            answered(&asked).all(|status| (status.id, status.incarnation) != (voter.id, voter.incarnation))
+        })
     });
     let mut verdict = check(context, asked, parts, timeout).await;
     let is_doubtful = match verdict.health {
@@ -179,6 +181,23 @@ mod tests {
             joining,
             (Health::Degraded, "node 3 (10.0.0.3:7301) was added, but has no vote yet".to_owned())
         );
+    }
+
+    #[test]
+    fn a_voter_that_has_just_restarted_without_its_data_does_not_count() {
+        let mut leader = asked(1, Role::Leader, 2, &[1, 2, 3]).answer.unwrap();
+        for member in &mut leader.members[1..] {
+            member.ack_age_ms = Some(40);
+        }
+        let mut emptied = asked(3, Role::Follower, 0, &[]);
+        let status = emptied.answer.as_mut().unwrap();
+        status.incarnation += 1;
+        status.cluster = None;
+        status.ready = false;
+
+        let verdict = survey(&[emptied]).judge(&leader, &leader.roster(), &[], &|id| format!("node {id}"));
+        assert_eq!(verdict.health, Health::Degraded);
+        assert!(verdict.reason.starts_with("node 3 "), "{}", verdict.reason);
     }
 
     #[test]
