@@ -8,6 +8,7 @@ pub(crate) mod commit;
 pub(crate) mod increment;
 mod large_revision;
 mod lobbies;
+mod quorum;
 mod results;
 mod space;
 pub(crate) mod store;
@@ -228,6 +229,9 @@ impl Client {
     /// # Errors
     /// Fails if the change was refused, or is not known to be made. It can be repeated.
     pub async fn member_change(&self, change: MemberChange) -> Result<Changed, CallError<ChangeError>> {
+        let deadline = self.deadline();
+        self.find_quorum().await;
+
         let mut last = None;
         let judge = |answer: Result<Changed, CallError<ChangeError>>| {
             let retry = match &answer {
@@ -243,7 +247,7 @@ impl Client {
             ControlFlow::Continue(retry)
         };
         let call = self.remotely(|node: &KvClient| node.member_change(change.clone()));
-        let changed = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let changed = send_with_retries(&self.inner, Kind::Question, deadline, call, judge).await;
         changed.unwrap_or_else(|| {
             Err(last.unwrap_or(CallError::Method(ChangeError::Refused(KvError::Deadline))))
         })
@@ -289,6 +293,9 @@ impl Client {
     /// # Errors
     /// Fails if the change was refused, or is not known to be made.
     pub async fn roster_change(&self, change: RosterChange) -> Result<Changed, CallError<RosterError>> {
+        let deadline = self.deadline();
+        self.find_quorum().await;
+
         let mut last = None;
         let judge = |answer: Result<Changed, CallError<RosterError>>| {
             let retry = match &answer {
@@ -306,7 +313,7 @@ impl Client {
             ControlFlow::Continue(retry)
         };
         let call = self.remotely(|node: &KvRosterClient| node.roster_change(change.clone()));
-        let changed = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
+        let changed = send_with_retries(&self.inner, Kind::Question, deadline, call, judge).await;
         changed.unwrap_or_else(|| Err(last.unwrap_or_else(|| CallError::Method(KvError::Deadline.into()))))
     }
 

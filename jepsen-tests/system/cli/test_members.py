@@ -127,7 +127,8 @@ def test_degraded_and_without_a_quorum(pods: Pods) -> None:
     pods.stop(2)
     pods.until("status --check", "^no quorum: 1 of 3 voters answers", code=5)
     pods.kv("member", "list", says="kv-2")
-    pods.kv("member", "resize", 3, "--timeout=6s", matches="^the size is 3$")
+    pods.kv("member", "resize", 3, "--timeout=6s", code=5)
+    pods.kv("member", "resize", 3, "--timeout=6s", "--allow-no-quorum", matches="^the size is 3$")
     pods.up()
 
 

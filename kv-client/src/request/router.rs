@@ -134,6 +134,11 @@ impl Router {
         (self.preferred, self.leader) = (Some(address), Some(address));
     }
 
+    /// Makes a node that has answered the preferred one, whether it leads or not.
+    pub(crate) fn stay_with(&mut self, address: SocketAddr) {
+        self.preferred = Some(address);
+    }
+
     /// Returns true if `address` has answered recently enough to need no probe.
     pub(crate) fn is_fresh(&self, address: SocketAddr, now: Instant) -> bool {
         !self.is_avoided(address, now)

@@ -47,6 +47,10 @@ containers:
         value: "{{ range $number := until (int .Values.replicas) }}{{ include "kv.members" $root | replace "{}" (toString $number) }},{{ end }}"
       - {name: KV_KEY_FILE, value: /keys/key}
       - {name: KV_TIMEOUT, value: {{ $seconds }}s}
+      {{- if eq $container "resize" }}
+      # An upgrade may be what brings the quorum back. Earlier images ignore the variable, but would refuse the flag.
+      - {name: KV_ALLOW_NO_QUORUM, value: "true"}
+      {{- end }}
       {{- with .Values.extraEnv }}{{ toYaml . | nindent 6 }}{{ end }}
     resources:
       requests: {cpu: 10m, memory: 64Mi}

@@ -187,6 +187,10 @@ impl Node for PortNode {
         })
     }
 
+    fn catch_up(&self) -> Answer<()> {
+        self.ask(RequestContext::port(), |call| async move { Ok(call.service().catch_up().await?) })
+    }
+
     fn member_id(&self, node: u64) -> u64 {
         self.started().map_or(node, |started| started.running.node.member_id(node))
     }

@@ -121,6 +121,11 @@ pub trait Node: Send + Sync {
     /// Returns the members. With a leader, that includes every change that was answered before.
     fn roster(&self) -> Answer<Roster>;
 
+    /// Waits until the node has applied all that a quorum has committed. Fails if it reaches none.
+    #[doc(hidden)]
+    fn catch_up(&self) -> Answer<()> {
+        Box::pin(ready(Ok(())))
+    }
     /// Returns the id of the member to which a node belongs.
     fn member_id(&self, node: u64) -> u64;
 

@@ -25,6 +25,7 @@ use crate::outcome::{ChangeError, NodeRefusal};
 use crate::requests::leader::{ROUTE_BACKOFF, Route, answer_by, await_leader, refusal};
 use crate::requests::learners::learners_here;
 use crate::requests::proposals::Proposals;
+use crate::requests::read_index;
 use crate::requests::space::{MemberDisk, disks_of};
 use crate::state::registry::Registration;
 use crate::storage::identity::NodeName;
@@ -156,16 +157,18 @@ pub(crate) async fn change_here(
     let Ok(mut changed) = waiting.await else {
         return Err(ChangeError::Unfinished { step: "waiting for another change".to_owned() });
     };
+    let work = Work { lifecycle: Arc::clone(lifecycle), running: running.clone() };
     let removed = removed_by(&change);
     if let Some((before, answer)) = &*changed
         && *before == change
-        // Under another leader, the removed node may have been added again with its data.
-        && removed.is_some_and(|id| running.member(id).is_none())
     {
-        // The request was repeated, or arrived twice.
-        return Ok(*answer);
+        // The request was repeated, or arrived twice. Under another leader, the removed node may have been added again
+        // with its data.
+        work.confirm_leadership(deadline).await?;
+        if removed.is_some_and(|id| running.member(id).is_none()) {
+            return Ok(*answer);
+        }
     }
-    let work = Work { lifecycle: Arc::clone(lifecycle), running: running.clone() };
     let answer = work.run(&change, deadline).await?;
     *changed = removed.map(|_| (change, answer));
     Ok(answer)
@@ -193,6 +196,11 @@ impl Work {
         if !self.running.leads() {
             return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
         }
+        if matches!(change, MemberChange::Lead { .. }) {
+            // The other changes commit an entry. A move to this node itself would involve no other one.
+            self.confirm_leadership(deadline).await?;
+        }
+
         let mut step = "contacting the new member";
         let changed = self.steps(change, deadline, &mut step);
         match self.lifecycle.runtime.timeout_at(deadline, changed).await {
@@ -307,6 +315,15 @@ impl Work {
     /// Commits an empty entry, and returns its index. All earlier entries are applied then.
     pub(crate) async fn commit_blank(&self) -> Result<u64, ChangeError> {
         Ok(self.commit(self.running.raft.write_blank()).await?.log_id.index)
+    }
+
+    /// Waits until a quorum has confirmed this leader. One that is cut off does not know what its successor has changed.
+    async fn confirm_leadership(&self, deadline: Instant) -> Result<(), ChangeError> {
+        match read_index::attempt(&self.lifecycle, deadline).await {
+            ReadIndex::At(_) if self.running.leads() => Ok(()),
+            ReadIndex::At(_) => Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None })),
+            ReadIndex::Refused(refusal) => Err(ChangeError::Refused(refusal)),
+        }
     }
 
     /// Waits until openraft has committed an entry.

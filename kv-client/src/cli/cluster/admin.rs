@@ -34,7 +34,7 @@ enum Verb {
 }
 
 /// List the connections of the first endpoint with clients and other nodes, the one of this command included,
-/// and the sessions of the cluster, the longest unused first
+/// and the sessions of the cluster, the longest unused first. --end and --end-unused go to a node that reaches a quorum
 #[derive(Debug, Args)]
 struct Sessions {
     /// First close the connections with this address. Their open requests fail; the peer may connect again
@@ -114,13 +114,17 @@ impl Sessions {
             }
             CallError::Rpc(_) => unreachable(format!("{endpoint} did not answer within {timeout:?}")),
         };
-        let node = context.sessions_of(address);
+        // Connections belong to the first endpoint, but any node with a quorum can end sessions.
+        let with_quorum = if self.ends().is_some() { context.client.find_quorum().await } else { None };
+        let node = context.sessions_of(with_quorum.unwrap_or(address));
         let ended = match self.ends() {
             Some(which) => end(context, &node, which, deadline).await.map_err(failed)?,
             None => SessionsEnded { ended: 0, left: 0 },
         };
         let request = ConnectionsRequest { close: self.close };
-        let listed = context.client.node(address).connections(request).deadline(deadline).await;
+        // Unless connections are to be closed, a silent first endpoint must not fail a command whose work is done.
+        let listing = with_quorum.filter(|_| self.close.is_none()).unwrap_or(address);
+        let listed = context.client.node(listing).connections(request).deadline(deadline).await;
         let listed = listed.map_err(failed)?;
         let table = match node.sessions(SessionsRequest { count: self.limit }).deadline(deadline).await {
             Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => None,

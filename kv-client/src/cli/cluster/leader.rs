@@ -37,6 +37,8 @@ struct LeaderObject {
 impl Leader {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let Verb::Move(Move { member }) = self.verb;
+        // A node that is cut off may not know the member by its name.
+        context.client.find_quorum().await;
         let id = match member {
             None => None,
             Some(text) => match voter(context, &text).await {

@@ -99,6 +99,8 @@ struct ReplacedObject {
 
 impl Member {
     pub(crate) async fn run(self, context: &Context) -> Exit {
+        // A node that is cut off may list members that have changed since.
+        context.client.find_quorum().await;
         let ran = match self.verb {
             Verb::List(list) => list.run(context).await,
             Verb::Add(add) => add.run(context).await,

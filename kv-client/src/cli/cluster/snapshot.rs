@@ -152,10 +152,11 @@ impl Drop for Part {
     }
 }
 
-/// Returns the first node, in the order of the endpoints, that makes a snapshot.
+/// Returns the first node, in the order of the endpoints, that makes a snapshot. Begins with one that reaches a quorum.
 async fn offered(context: &Context, deadline: Instant) -> Result<(KvClient, SnapshotOffer), Failed> {
     let mut refused = Vec::new();
-    for endpoint in context.client.endpoints() {
+    let (before, rest) = context.client.endpoints().split_at(nodes::best_endpoint(context).await);
+    for endpoint in rest.iter().chain(before) {
         let name = endpoint.as_str();
         let node = match nodes::resolve(&context.client, &context.runtime, name, deadline).await {
             Ok(node) => node,

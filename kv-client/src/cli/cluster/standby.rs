@@ -77,7 +77,8 @@ impl Follow {
             Err(exit) => return exit,
         };
 
-        let mut nodes = Nodes { context, login, preferred: 0, order_count: 0 };
+        let preferred = nodes::best_endpoint(context).await;
+        let mut nodes = Nodes { context, login, preferred, order_count: 0 };
         let done = match self.command {
             Command::Check(source) => inspect::check(&mut nodes, source).await,
             Command::Start(start) => start.run(&mut nodes).await,

@@ -84,6 +84,24 @@ pub(crate) async fn first_address(
     Ok((endpoint, address))
 }
 
+/// Returns the index of an endpoint that reaches a quorum, or else that of the first one. It is for commands that go through
+/// the endpoints themselves.
+pub(crate) async fn best_endpoint(context: &Context) -> usize {
+    let Context { client, runtime, .. } = context;
+    if client.endpoints().len() < 2 {
+        return 0;
+    }
+    let Some(found) = client.find_quorum().await else { return 0 };
+
+    for (index, endpoint) in client.endpoints().iter().enumerate() {
+        let deadline = runtime.now() + LOOKUP_TIME_MAX;
+        if address(client, runtime, endpoint.as_str(), deadline).await.is_ok_and(|it| it == found) {
+            return index;
+        }
+    }
+    0
+}
+
 /// Sends a request to all nodes at once. Returns the answers in the order of `names`.
 pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
     context: &Context,
@@ -121,7 +139,8 @@ fn unseen_members(asked: &[NodeAnswer<Status>]) -> Vec<String> {
     let statuses = || asked.iter().filter_map(|node| node.answer.as_ref().ok());
     let mut others: Vec<String> = Vec::new();
     for member in statuses().flat_map(|status| &status.members) {
-        let is_seen = statuses().any(|status| status.id == member.id)
+        let is_seen = statuses()
+            .any(|status| (status.id, status.incarnation) == (member.id, member.incarnation))
             || asked.iter().any(|node| node.name == member.address)
             || others.contains(&member.address);
         if !is_seen && others.len() < MEMBERS_MAX {
@@ -133,3 +152,5 @@ fn unseen_members(asked: &[NodeAnswer<Status>]) -> Vec<String> {
 
 /// Maximum number of members that are asked in addition to the endpoints.
 const MEMBERS_MAX: usize = 64;
+/// Time for the address of an endpoint that the client has looked up before.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::FalseyValueParser;
 use kv_client::api::{
     CLUSTER_SIZE_MAX, ChangeError, KvError, KvSizeClient, ResizeRequest, Resized, Role, Roster, Status,
 };
@@ -26,6 +27,10 @@ pub(super) struct Resize {
     /// Number of members
     #[arg(value_name = "N", value_parser = input::number(1..=CLUSTER_SIZE_MAX))]
     size: u64,
+    /// Also succeed without a quorum, if the nodes that answer have this size already. For hooks that must not block the
+    /// update that repairs a cluster
+    #[arg(long, env = "KV_ALLOW_NO_QUORUM", value_parser = FalseyValueParser::new())]
+    allow_no_quorum: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -42,7 +47,7 @@ impl Resize {
         context.set_unfinished(format!(
             "the size may be set, and members removed; type this to go on:\n  {again}"
         ));
-        match resize(context, size).await {
+        match resize(context, size, self.allow_no_quorum).await {
             Ok(resized) => {
                 let object = ResizedObject { size, removed: &resized.removed, missing: &resized.missing };
                 report(context, &object, &sentence(size, &resized))
@@ -53,7 +58,11 @@ impl Resize {
 }
 
 /// Asks whichever node leads, until one gives a final answer or the time is over.
-async fn resize(context: &Context, size: u64) -> Result<Resized, CallError<ChangeError>> {
+async fn resize(
+    context: &Context,
+    size: u64,
+    allow_no_quorum: bool,
+) -> Result<Resized, CallError<ChangeError>> {
     let runtime = &context.runtime;
     let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
     let deadline = runtime.now() + timeout;
@@ -75,8 +84,11 @@ async fn resize(context: &Context, size: u64) -> Result<Resized, CallError<Chang
                     break;
                 }
             }
-            // An update of the nodes may be what brings the quorum back, so it must not depend on one.
-            None if runtime.now() >= elected_by && !may_have_begun && has_size(&asked, size) => {
+            None if allow_no_quorum
+                && runtime.now() >= elected_by
+                && !may_have_begun
+                && has_size(&asked, size) =>
+            {
                 return Ok(Resized::default());
             }
             None => {}
@@ -94,7 +106,9 @@ async fn ask_leader(
     deadline: Instant,
 ) -> Option<Result<Resized, CallError<ChangeError>>> {
     let leads = |status: &Status| status.role == Role::Leader && status.ready;
-    let leader = asked.iter().find(|node| node.answer.as_ref().is_ok_and(leads))?;
+    // A leader that was cut off a moment ago still calls itself ready.
+    let leaders = asked.iter().filter(|node| node.answer.as_ref().is_ok_and(leads));
+    let leader = leaders.max_by_key(|node| node.answer.as_ref().ok().map(|status| status.term))?;
     let address = nodes::address(&context.client, &context.runtime, &leader.name, deadline).await.ok()?;
     let node = KvSizeClient::new(context.remote(address));
     Some(node.resize(ResizeRequest { size }).deadline(deadline).once().await)

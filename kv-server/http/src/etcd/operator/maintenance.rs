@@ -92,6 +92,8 @@ pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Al
 }
 
 async fn all_alarms(gateway: &Gateway) -> Result<Vec<Raised>, Fault> {
+    // `etcdctl alarm disarm` succeeds without another request if the list is empty.
+    gateway.node.catch_up().await?;
     let full = gateway.node.alarms().await?;
     let mut alarms = gateway.node.raised_alarms();
     for node in full {
@@ -116,7 +118,7 @@ async fn done(gateway: &Gateway) -> Result<Done, Fault> {
 /// Moves the leadership to a member. Any node accepts this, not only the leader as in etcd.
 pub(crate) async fn move_leader(gateway: &Gateway, request: MoveLeaderRequest) -> Result<Done, Fault> {
     gateway.check_operator().await?;
-    let roster = gateway.node.roster().await?;
+    let roster = member::confirmed_roster(gateway).await?;
     let target = roster.members.iter().find(|member| short_id(member.id.into()) == request.target_id);
     let target = target.filter(|member| member.voter);
     let target =

@@ -46,7 +46,7 @@ pub(crate) async fn remove(
     gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let mut roster = gateway.node.roster().await?;
+    let mut roster = confirmed_roster(gateway).await?;
     let id = find(&roster, id)?.id;
     if roster.is_replicated {
         change(gateway, RosterChange::Remove { id }).await?;
@@ -65,7 +65,7 @@ pub(crate) async fn update(
     MemberUpdateRequest { id, peer_urls }: MemberUpdateRequest,
 ) -> Result<MemberListResponse, Fault> {
     first_address(&peer_urls)?;
-    let id = find(&gateway.node.roster().await?, id)?.id;
+    let id = find(&confirmed_roster(gateway).await?, id)?.id;
     change(gateway, RosterChange::Update { id, peer_urls }).await?;
     cluster::members(gateway, Empty {}).await
 }
@@ -75,7 +75,7 @@ pub(crate) async fn promote(
     gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let roster = gateway.node.roster().await?;
+    let roster = confirmed_roster(gateway).await?;
     let member = find(&roster, id)?;
     if roster.is_replicated {
         change(gateway, RosterChange::Promote { id: member.id }).await?;
@@ -83,6 +83,13 @@ pub(crate) async fn promote(
         return Err(fault::not_in_sync());
     }
     cluster::members(gateway, Empty {}).await
+}
+
+/// Returns the members as a quorum knows them. Tools take "member not found" for a removal that is done, so it must not come
+/// from a node that is cut off.
+pub(super) async fn confirmed_roster(gateway: &Gateway) -> Result<Roster, Fault> {
+    gateway.node.catch_up().await?;
+    Ok(gateway.node.roster().await?)
 }
 
 /// Changes the roster, and returns the id of the member.
