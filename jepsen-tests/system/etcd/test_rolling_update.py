@@ -141,16 +141,12 @@ def test_rolling_update(rig: Rig, commit: str, released: Path) -> None:
     # The released nodes do not report the format level that leases need.
     eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))
 
-    level = RELEASES[commit]
-    # A setting holds nothing back if there is no higher level.
-    holds = ["setting"] * len(cluster.ids) if level < NEW_LEVEL else []
-
     update = Update(cluster)
-    update.roll("update with the level held", programs, held_at=level)
-    update.expect_format(level, holds)
+    update.roll("update with the level held", programs, held_at=RELEASES[commit])
+    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
     update.roll("back to the released version", released)
-    update.roll("update again", programs, held_at=level)
-    update.expect_format(level, holds)
+    update.roll("update again", programs, held_at=RELEASES[commit])
+    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
     update.roll("release of the hold", programs)
     update.expect_format(NEW_LEVEL, [])
     update.finish()
