@@ -33,7 +33,7 @@ fn build(cargo: &Path, own: &Path, is_release: bool) -> anyhow::Result<()> {
     for (name, _) in std::env::vars_os().filter(|(name, _)| describes_package(&name.to_string_lossy())) {
         command.env_remove(name);
     }
-    command.args(["build", "--package", NAME, "--bin", NAME]);
+    command.args(["build", "--package", NAME, "--bin", NAME, "--features", "mimalloc"]);
     if is_release {
         command.arg("--release");
     }
