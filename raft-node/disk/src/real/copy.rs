@@ -28,7 +28,7 @@ use super::system::folder::{create_private_folder, private, space};
 use super::system::lock::Lock;
 use super::system::os::{OsFile, OsFolder, OsScheduler};
 use super::system::seams::{Access, File, Folder};
-use super::system::sizes;
+use super::system::{bad_blocks, sizes};
 
 /// Data folder that is only read. No node starts in it while this value or its copy exists.
 pub struct Original {
@@ -153,7 +153,7 @@ fn files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Copies a file without its mode, which may forbid writing.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    io::copy(&mut fs::File::open(from)?, &mut private().create_new(true).open(to)?).map(drop)
+    bad_blocks::copy(fs::File::open(from)?, private().create_new(true).open(to)?)
 }
 
 /// Replaces `path` by a copy of its target, if it is a link.

@@ -33,6 +33,7 @@ use bytes::{Buf, Bytes};
 
 use self::journal_files::{JournalFile, JournalFiles, Kind, Position, Reader};
 use super::super::{FlippedBit, damaged, plant};
+use super::system::bad_blocks;
 
 /// Size of a group's header in bytes. The buffer of a group begins with space for it.
 pub(super) const GROUP_HEAD_SIZE: usize = 4 + 4 + 8;
@@ -195,7 +196,8 @@ fn find_unsaved(files: &JournalFiles, saved: u64, synced: u64) -> io::Result<Vec
     let firsts = newest_first(files)?;
     // Each crash in the first write of a file leaves one more that seems to begin with an unsaved group. So
     // all of these are searched, however many they are.
-    let searched = firsts.partition_point(|first| first.number > saved).max(UNSAVED_FILES_MAX);
+    let unreadable = firsts.partition_point(|first| first.number == u64::MAX);
+    let searched = firsts.partition_point(|first| first.number > saved).max(unreadable + UNSAVED_FILES_MAX);
     // Each group takes at least one page.
     let number_max = saved.saturating_add(files.sizes()?.values().sum::<u64>() / files.page_size);
     let mut found = Vec::new();
@@ -236,10 +238,10 @@ fn blank_part(file: &JournalFile, position: u64) -> io::Result<Range<u64>> {
     Ok(if number_at(file, position)? == 0 { position..end } else { end..end })
 }
 
-/// Returns the number of the group at `position` in a file; 0 if nothing was written there.
+/// Returns the number of the group at `position` in a file; 0 if nothing was written there, and the maximum if it is unreadable.
 fn number_at(JournalFile { file, .. }: &JournalFile, position: u64) -> io::Result<u64> {
     let mut number = [0; 8];
-    match file.read_exact_at(&mut number, position + 8) {
+    match bad_blocks::read(&**file, &mut number, position + 8) {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
         read => read.map(|()| u64::from_be_bytes(number)),
     }

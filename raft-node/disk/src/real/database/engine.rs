@@ -39,7 +39,7 @@ impl Engine {
     /// Runs an operation that reads or writes rows. Damaged pages make sled panic, which becomes an error.
     pub(crate) fn run<T>(&self, work: impl FnOnce(&dyn Trees) -> sled::Result<T>) -> io::Result<T> {
         self.check()?;
-        catching(|| work(self.db().trees())).map_err(|error| self.fail(error))
+        catching(|| work(self.db().trees())).map_err(|error| self.fail(self.db().classify(error)))
     }
 
     /// Makes all rows durable.

@@ -4,12 +4,13 @@
 //! Therefore the kernel is made to read the file from the disk again. The result is the state after a power
 //! failure, and the journal has all later changes. Not every file system drops its cache on request, so the
 //! old file is not used any further.
+//!
+//! The new files replace the old ones by plain renames, because NFS and older ZFS cannot exchange two folders. `sled/` is a
+//! complete database after each step: sled derives a missing page table from its file.
 
 use std::fs;
 use std::io;
 use std::path::Path;
-
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::engine::Engine;
 use super::sled_db::SledDb;
@@ -18,13 +19,17 @@ use crate::real::system::ballast;
 use crate::real::system::error::OpenError;
 use crate::real::system::folder::{space, sync_new};
 use crate::real::system::lock::Lock;
+use crate::real::system::os::OsFolder;
+use crate::real::system::seams::Folder;
 
-/// Folder of the new database until it replaces the old one, and of the old one afterwards.
+/// Folder of the new database while it is written.
 pub(crate) const FOLDER: &str = "sled.renewed";
+/// Its name in `sled/` once it is complete and durable, while its files move into place.
+const COMPLETE: &str = "renewed";
 /// Number of bytes copied between two syncs of the new database.
 const COPIED_SIZE: usize = 16 * 1024 * 1024;
 
-/// Removes the remains of an interrupted renewal in `folder`, and renews the database if its last sync
+/// Completes or removes an interrupted renewal in `folder`, and renews the database if its last sync
 /// failed.
 ///
 /// # Errors
@@ -35,6 +40,7 @@ pub(crate) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenErro
     if new.exists() {
         fs::remove_dir_all(&new).map_err(failed)?;
     }
+    move_into_place(&old).map_err(failed)?;
     if !lock.has_failed_sync().map_err(failed)? || !old.join("db").exists() {
         return lock.set_failed_sync(false).map_err(failed);
     }
@@ -42,7 +48,7 @@ pub(crate) fn renew_if_needed(folder: &Path, lock: &Lock) -> Result<(), OpenErro
     tracing::warn!(folder = %folder.display(), "the last sync of the database failed: it is written again");
     reread(&old.join("db")).map_err(failed)?;
     copy(&Engine::open(&old, lock.clone())?, &Engine::open(&new, lock.clone())?).map_err(failed)?;
-    exchange(folder).and_then(|()| lock.set_failed_sync(false)).map_err(failed)
+    replace(folder).and_then(|()| lock.set_failed_sync(false)).map_err(failed)
 }
 
 /// Renews a database that is in use. No save may be running. Readers can keep their handles of the old one, which has the
@@ -54,7 +60,7 @@ pub(super) fn renew_open(engine: &Engine) -> io::Result<()> {
     let old = engine.db();
     let Some((folder, lock)) = old.folder() else { return Ok(()) };
     copy(engine, &Engine::open(&folder.join(FOLDER), lock.clone()).map_err(io::Error::other)?)?;
-    exchange(folder)?;
+    replace(folder)?;
     // sled remembers its path, so the copy is opened again under the final name.
     engine.replace(SledDb::open(&folder.join("sled"), lock.clone()).map_err(io::Error::other)?);
     Ok(())
@@ -73,13 +79,54 @@ pub(super) fn check_space(engine: &Engine) -> io::Result<()> {
     Ok(())
 }
 
-/// Puts the new database in the place of the old one, in one step.
-fn exchange(folder: &Path) -> io::Result<()> {
+/// Puts the new database in the place of the old one.
+fn replace(folder: &Path) -> io::Result<()> {
+    commit(folder)?;
+    move_into_place(&folder.join("sled"))
+}
+
+/// Makes the new database the one that the next start uses.
+fn commit(folder: &Path) -> io::Result<()> {
     let new = folder.join(FOLDER);
-    sync_new(&[&new.join("db"), &new.join("conf"), &new])?;
-    renameat_with(CWD, folder.join("sled"), CWD, &new, RenameFlags::EXCHANGE)?;
-    sync_new(&[folder])?;
-    fs::remove_dir_all(&new)
+    let mut paths = fs::read_dir(&new)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.push(new.clone());
+    paths.iter().try_for_each(|path| sync_new(&[path]))?;
+
+    let sled = folder.join("sled");
+    fs::rename(&new, sled.join(COMPLETE))?;
+    sync_new(&[&sled, folder])
+}
+
+/// Moves the files of a complete new database into the folder `sled`, if there is one.
+fn move_into_place(sled: &Path) -> io::Result<()> {
+    while sled.join(COMPLETE).try_exists()? {
+        move_one_step(sled)?;
+    }
+    Ok(())
+}
+
+/// Makes one durable change, which follows from the files alone. So a start continues wherever a crash has left off.
+fn move_one_step(sled: &Path) -> io::Result<()> {
+    let new = sled.join(COMPLETE);
+    if new.join("db").try_exists()? {
+        // A page table and blobs fit only their own file, so the old ones go before it, and the new ones come after it.
+        match first_name(sled, |name| name.starts_with("snap.") || name == "blobs")? {
+            Some(name) if name == "blobs" => fs::remove_dir_all(sled.join(name))?,
+            Some(name) => fs::remove_file(sled.join(name))?,
+            None => fs::rename(new.join("db"), sled.join("db"))?,
+        }
+    } else if let Some(name) = first_name(&new, |_| true)? {
+        fs::rename(new.join(&name), sled.join(&name))?;
+    } else {
+        fs::remove_dir(&new)?;
+        return sync_new(&[sled]);
+    }
+    sync_new(&[sled, &new])
+}
+
+/// Returns the first name in `folder` that is wanted.
+fn first_name(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Option<String>> {
+    Ok(OsFolder(folder.to_owned()).names()?.into_iter().filter(|name| is_wanted(name)).min())
 }
 
 /// Checks that there is space for a copy of `needed` bytes, and gives up the ballast if that helps. Without the
@@ -125,8 +172,8 @@ mod tests {
 
     use super::*;
     use crate::Store;
-    use crate::real::open_with;
     use crate::real::store::JournaledStore;
+    use crate::real::{Original, open_with};
 
     /// A journal file of this size is full after about ten syncs.
     const JOURNAL_SIZE: u64 = 64 * 1024;
@@ -161,6 +208,41 @@ mod tests {
         file.set_len(size).unwrap();
         renew_if_needed(folder.path(), &lock).unwrap();
         assert!(!lock.has_failed_sync().unwrap());
+    }
+
+    #[test]
+    fn a_crash_after_any_step_of_the_replacement_loses_nothing() {
+        let has_all_rows =
+            |store: &dyn Store| (0..200u32).all(|it| store.get("rows", &it.to_be_bytes()).unwrap().is_some());
+        for step_count in 0.. {
+            let folder = tempfile::tempdir().unwrap();
+            let sled = folder.path().join("sled");
+            write(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store, 0..200);
+            let lock = Lock::take(folder.path()).unwrap();
+            let engine = |path: &Path| Engine::open(path, lock.clone()).unwrap();
+            copy(&engine(&sled), &engine(&folder.path().join(FOLDER))).unwrap();
+            drop(lock);
+
+            commit(folder.path()).unwrap();
+            for _ in 0..step_count {
+                move_one_step(&sled).unwrap();
+            }
+            let is_done = !sled.join(COMPLETE).exists();
+
+            // The commands for stopped nodes take the files as they are.
+            let scratch = tempfile::tempdir().unwrap();
+            let seen = Original::lock(folder.path()).unwrap().open_copy(scratch.path()).unwrap();
+            assert!(has_all_rows(&*seen.store), "a copy after {step_count} steps");
+            drop(seen);
+            assert!(
+                has_all_rows(&*open_with(folder.path(), JOURNAL_SIZE).unwrap().store),
+                "{step_count} steps"
+            );
+            assert!(!sled.join(COMPLETE).exists());
+            if is_done {
+                break;
+            }
+        }
     }
 
     /// The blocks of the failed sync never reach the disk, although the kernel considers them written.

@@ -17,9 +17,9 @@ use crate::real::rows::limits::SEGMENT_SIZE;
 use crate::real::system::error::OpenError;
 use crate::real::system::folder::{create_private_folder, space};
 use crate::real::system::lock::Lock;
-use crate::real::system::os::with_descriptor;
+use crate::real::system::os::{OsFile, with_descriptor};
 use crate::real::system::seams::{Db, RowIter, Rows, Trees};
-use crate::real::system::{ballast, directory, sizes};
+use crate::real::system::{bad_blocks, ballast, directory, sizes};
 use crate::{damaged, plant};
 
 /// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
@@ -61,7 +61,8 @@ impl SledDb {
         let opened = open_sled(sled);
         let was_damaged =
             opened.is_err() && path.exists() && remove_damaged_small_files(sled).map_err(failed)?;
-        let db = if was_damaged { open_sled(sled) } else { opened }.map_err(failed)?;
+        let db = if was_damaged { open_sled(sled) } else { opened };
+        let db = db.map_err(|error| failed(classify(sled, error)))?;
         let file = File::open(&path).map_err(failed)?;
         // Covers what sled wrote before its descriptor was synchronous.
         catching(|| db.flush()).and_then(|_| sync_at_start(&file, &lock)).map_err(failed)?;
@@ -133,6 +134,10 @@ impl Db for SledDb {
 
     fn folder(&self) -> Option<(&Path, &Lock)> {
         Some((self.path.parent()?, &self.lock))
+    }
+
+    fn classify(&self, error: io::Error) -> io::Error {
+        classify(&self.path, error)
     }
 
     fn record_failure(&self) {
@@ -222,6 +227,16 @@ pub(crate) fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<
         Ok(Err(error)) => Err(damaged(format!("the database cannot be read: {error}"))),
         Err(_) => Err(damaged(INCONSISTENT)),
     }
+}
+
+/// Returns an error of the database in the folder `sled` as damage if its file has an unreadable block. sled does not tell
+/// whether a read or a write has failed.
+fn classify(sled: &Path, error: io::Error) -> io::Error {
+    let is_unreadable = || File::open(sled.join("db")).is_ok_and(|file| bad_blocks::has_any(&OsFile(file)));
+    if bad_blocks::is_bad_block(&error) && is_unreadable() {
+        return damaged(format!("a block of the database cannot be read: {error}"));
+    }
+    error
 }
 
 /// Removes incomplete snapshots that sled left, and returns the size of the largest other one in bytes. They

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use sled::{DiskPtr, Log, LogRead, Lsn, MAX_MSG_HEADER_LEN, SEG_HEADER_LEN};
 
 use crate::real::rows::limits::SEGMENT_SIZE;
+use crate::real::system::bad_blocks::is_bad_block;
 
 const CHECKSUM_SIZE: usize = 4;
 /// A page table ends with its length and its checksum, which covers neither.
@@ -41,7 +42,7 @@ pub(super) fn damaged_small_files(sled: &Path) -> io::Result<Vec<PathBuf>> {
 
 fn has_checksum(path: &Path, trailer_size: usize) -> io::Result<bool> {
     let content = match reread(path).and_then(|()| fs::read(path)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+        Err(error) if error.kind() == io::ErrorKind::NotFound || is_bad_block(&error) => return Ok(false),
         content => content?,
     };
     let size = content.len().saturating_sub(trailer_size);

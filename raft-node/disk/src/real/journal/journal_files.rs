@@ -22,6 +22,7 @@ use bytes::Bytes;
 use lru::LruCache;
 use smallvec::SmallVec;
 
+use crate::real::system::bad_blocks;
 use crate::real::system::seams::{Access, File, Folder};
 use crate::{Space, damaged, locked, seal, unseal};
 
@@ -221,7 +222,7 @@ impl JournalFiles {
         if head_of(&*file).is_ok_and(|head| decode_head(&head).is_some()) {
             return Ok(false);
         }
-        file.write_all_at(&seal(&kind.magic(), *salt), 0)?;
+        bad_blocks::write_record(&*file, &seal(&kind.magic(), *salt), 0)?;
         file.sync_data()?;
         Ok(true)
     }
@@ -259,7 +260,7 @@ fn read_head(file: &dyn File, number: u32) -> io::Result<(Kind, u64)> {
 
 fn head_of(file: &dyn File) -> io::Result<Vec<u8>> {
     let mut head = vec![0; file.size()?.min(HEAD_SIZE as u64) as usize];
-    file.read_exact_at(&mut head, 0)?;
+    bad_blocks::read(file, &mut head, 0)?;
     Ok(head)
 }
 
@@ -351,7 +352,7 @@ impl Window {
         }
         self.offset = wanted.start;
         self.bytes.resize((wanted.end - wanted.start) as usize, 0);
-        self.file.read_exact_at(&mut self.bytes, self.offset)
+        bad_blocks::read(&*self.file, &mut self.bytes, self.offset)
     }
 }
 

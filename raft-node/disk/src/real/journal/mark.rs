@@ -17,6 +17,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::real::system::bad_blocks;
 use crate::real::system::seams::{Access, File, Folder, Scheduler};
 use crate::{STALL_TIME, damaged, seal, unseal};
 
@@ -138,7 +139,7 @@ impl Mark {
     }
 
     fn write(&self, slot: u64, number: u64) -> io::Result<()> {
-        self.file.write_all_at(&seal(MAGIC, number), slot * SLOT_SIZE)
+        bad_blocks::write_record(&*self.file, &seal(MAGIC, number), slot * SLOT_SIZE)
     }
 }
 

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use rpc_core::runtime::BoxFuture;
 
+use super::bad_blocks;
 use super::folder::{private, space, sync_new};
+use super::os::OsFile;
 use crate::plant;
 use crate::{Files, Space};
 
@@ -57,7 +59,7 @@ impl Files for Directory {
         let file = File::open(self.path(name)?)?;
         let remaining = file.metadata()?.len().saturating_sub(offset);
         let mut bytes = vec![0; length.min(usize::try_from(remaining).unwrap_or(usize::MAX))];
-        file.read_exact_at(&mut bytes, offset)?;
+        bad_blocks::read(&OsFile(file), &mut bytes, offset)?;
         Ok(bytes.into())
     }
 

@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::bad_blocks::is_bad_block;
 use super::error::OpenError;
 use super::folder::private;
 
@@ -65,15 +66,23 @@ impl Lock {
         }
     }
 
-    /// Returns whether the last sync of the database failed.
+    /// Returns whether the last sync of the database failed, or may have.
     pub(crate) fn has_failed_sync(&self) -> io::Result<bool> {
         let mut byte = [0];
-        Ok(self.0.file.read_at(&mut byte, 0)? == 1 && byte == [1])
+        match self.0.file.read_at(&mut byte, 0) {
+            Err(error) if is_bad_block(&error) => Ok(true),
+            length => Ok(length? == 1 && byte == [1]),
+        }
     }
 
     /// Records whether the last sync of the database failed. Allocates disk space only on the first call.
     pub(crate) fn set_failed_sync(&self, failed: bool) -> io::Result<()> {
-        self.0.file.write_all_at(&[u8::from(failed)], 0)
+        let write = || self.0.file.write_all_at(&[u8::from(failed)], 0);
+        match write() {
+            // A part of an unreadable block cannot be written, so the file gets a new one.
+            Err(error) if is_bad_block(&error) => self.0.file.set_len(0).and_then(|()| write()),
+            written => written,
+        }
     }
 }
 

@@ -118,6 +118,11 @@ pub(crate) trait Db: Send + Sync {
         None
     }
 
+    /// Returns the error of an operation as `InvalidData` if its cause is damage.
+    fn classify(&self, error: io::Error) -> io::Error {
+        error
+    }
+
     /// Records what the next process must know, after the first error of the store.
     fn record_failure(&self) {}
 }

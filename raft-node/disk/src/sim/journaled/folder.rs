@@ -4,6 +4,7 @@ use std::io;
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
 use super::super::files::{Content, ContentChange};
 use super::medium::{Fault, Medium, Process, Step};
@@ -83,8 +84,21 @@ impl SimFile {
         Ok(medium.free().saturating_add(self.content(medium)?.bytes.len() as u64))
     }
 
+    /// Fails if one of `length` bytes at `offset` is in a bad block.
+    fn check_blocks(&self, medium: &Medium, length: usize, offset: u64) -> io::Result<()> {
+        let (first, end) = (offset / medium.page_size, (offset + length as u64).div_ceil(medium.page_size));
+        match medium.bad_blocks.range((self.number, first)..(self.number, end)).next() {
+            Some(_) => Err(Errno::IO.into()),
+            None => Ok(()),
+        }
+    }
+
     /// Writes as much as there is space for.
     fn write(&self, medium: &mut Medium, bytes: &[u8], offset: u64) -> io::Result<()> {
+        let replaced = offset.div_ceil(medium.page_size)..(offset + bytes.len() as u64) / medium.page_size;
+        medium.bad_blocks.retain(|(file, block)| *file != self.number || !replaced.contains(block));
+        self.check_blocks(medium, bytes.len(), offset)?;
+
         let length = self.size_max(medium)?.saturating_sub(offset).min(bytes.len() as u64) as usize;
         self.content(medium)?.change(ContentChange::Write(offset, Bytes::copy_from_slice(&bytes[..length])));
         if length < bytes.len() {
@@ -101,6 +115,7 @@ impl File for SimFile {
 
     fn read_exact_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         let mut medium = self.process.step(Step::Read)?;
+        self.check_blocks(&medium, bytes.len(), offset)?;
         let range = offset as usize..offset as usize + bytes.len();
         let found = self.content(&mut medium)?.bytes.get(range);
         bytes.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);

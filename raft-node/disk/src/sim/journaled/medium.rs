@@ -1,5 +1,6 @@
 //! Files and database under a journaled store, and the steps at which they can fail.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -51,6 +52,8 @@ pub(super) struct Medium {
     pub(super) page_size: u64,
     /// Limit of the size of all files in bytes, if there is one.
     pub(super) capacity: Option<u64>,
+    /// Blocks that cannot be read until they are written as a whole, by the numbers of file and page.
+    pub(super) bad_blocks: BTreeSet<(u64, u64)>,
     pub(super) trigger: Option<Trigger>,
     pub(super) step_count: u64,
     /// Number of the current process. Calls of earlier ones fail.
@@ -65,6 +68,7 @@ impl Medium {
             db: StoreState::default(),
             page_size,
             capacity: None,
+            bad_blocks: BTreeSet::new(),
             trigger: None,
             step_count: 0,
             generation: 0,

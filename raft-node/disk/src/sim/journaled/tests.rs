@@ -2,6 +2,7 @@
 //! step by a kill, a power cut, an error or a full disk. Between the steps of a sync or a save, the test
 //! reads and writes as other threads would.
 
+mod bad_blocks;
 mod bound;
 mod model;
 
