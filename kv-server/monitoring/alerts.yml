@@ -109,7 +109,7 @@ groups:
 
       - alert: KvDiskDamage
         # A start counts its repairs before the first scrape, so `increase` would miss them.
-        expr: kv_disk_repairs_total{job=~".*kv-etcd.*"} + kv_disk_damaged_items{job=~".*kv-etcd.*"} > 0
+        expr: kv_disk_repairs_total{job=~".*kv-etcd.*"} + kv_disk_damaged_items{job=~".*kv-etcd.*"} > 0 or kv_disk_lost_versions{job=~".*kv-etcd.*"} > 0
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -23,6 +23,7 @@ use crate::state::entry::Order;
 use crate::state::levels::FOUNDING_LEVEL;
 use crate::types::LogId;
 
+mod cleanup;
 pub(crate) mod damage;
 pub(crate) mod level;
 mod member_records;
@@ -66,6 +67,8 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         );
         runtime.spawn("ticks", ticks::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
         runtime.spawn("space", space::watch(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime
+            .spawn("cleanup", cleanup::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
         runtime.spawn("session room", sessions::keep(Arc::clone(&lifecycle), running.clone(), proposals));
         runtime.spawn("members", end_changes(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("member records", member_records::keep(Arc::clone(&lifecycle), running.clone()));
@@ -308,7 +311,7 @@ async fn end_watches(lifecycle: Arc<Lifecycle>) {
 async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
     let LogRetention { entries, entries_max, bytes_max } = lifecycle.config.log;
     let step = entries / 2 + SHORTEN_COUNT;
-    let mut metrics = running.metrics.clone();
+    let metrics = running.metrics.clone();
     let mut progress = running.raft.watch_apply_progress();
     let (mut applied, mut size) = (0, lifecycle.log.size_appended());
     // Last log index at each of these total log sizes in bytes.
@@ -344,15 +347,7 @@ async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
             continue;
         }
         lifecycle.runtime.trace(|| format!("the log shall begin at {begin}"));
-        let last = begin - 1;
-        // The whole state is saved first. Snapshots that end before this index are useless from now on.
-        if running.raft.trigger().snapshot().await.is_err()
-            || metrics.wait_until(|now| now.snapshot.map(|id| id.index) >= Some(last)).await.is_err()
-        {
-            return;
-        }
-        lifecycle.host.snapshots.set_log_purged(last);
-        if running.raft.trigger().purge_log(last).await.is_err() {
+        if !cleanup::purge_log(&lifecycle, &running, begin - 1).await {
             return;
         }
     }

@@ -103,13 +103,29 @@ impl Repairer {
         Ok(left)
     }
 
-    /// Repairs a row if it is damaged. Returns its name if it stays so.
+    /// Repairs a row if it is damaged, or gives it up if only the history has it. Returns its name if neither is possible.
     async fn settle_row(
         &self,
         key: &Bytes,
         donors: &mut Donors,
         left: &mut Unrepaired,
     ) -> io::Result<Option<String>> {
+        let damaged = self.repair_row(key, donors, left).await?;
+        let key = key.clone();
+        self.run(move |rows, _| match damaged {
+            Some(row) => Ok((!rows.give_up_if_old(&row)?).then(|| row.describe())),
+            None => rows.regain_if_intact(&key).map(|()| None),
+        })
+        .await
+    }
+
+    /// Repairs a row if it is damaged. Returns it if it stays so.
+    async fn repair_row(
+        &self,
+        key: &Bytes,
+        donors: &mut Donors,
+        left: &mut Unrepaired,
+    ) -> io::Result<Option<DamagedRow>> {
         // Damaged pieces show only once their row is intact.
         loop {
             let key = key.clone();
@@ -119,19 +135,20 @@ impl Repairer {
             let mut source = String::new();
             for part in row.parts.keys() {
                 let Some((copy, from)) = find_part(&row, part, donors, left).await else {
-                    return Ok(Some(name));
+                    return Ok(Some(row.clone()));
                 };
                 copies.insert(part.clone(), copy);
                 source = from;
             }
-            if !self.run(move |rows, _| rows.restore(&row, &copies)).await? {
-                return Ok(Some(name));
+            let examined = row.clone();
+            if !self.run(move |rows, _| rows.restore(&examined, &copies)).await? {
+                return Ok(Some(row));
             }
             self.reports.note_repair(&name, &source);
         }
     }
 
-    /// As [`Repairer::settle_row`], for a log entry.
+    /// Repairs a log entry if it is damaged. Returns its name if it stays so.
     async fn settle_entry(&self, index: u64, donors: &mut Donors) -> io::Result<Option<String>> {
         let Some(damaged) = self.run(move |_, log| log.examine(index)).await? else { return Ok(None) };
         let name = format!("log entry {index}");
@@ -141,7 +158,13 @@ impl Repairer {
                 found = fetch_entry(&damaged, donors, &address).await.map(|entry| (entry, address));
             }
         }
-        let Some((entry, source)) = found else { return Ok(Some(name)) };
+        let Some((entry, source)) = found else {
+            // A member that does not answer may need the earlier entries for its own repair.
+            if donors.silent.is_empty() {
+                self.reports.ask_for_purge(index);
+            }
+            return Ok(Some(name));
+        };
         if self.run(move |_, log| log.restore(&damaged, entry)).await? {
             self.reports.note_repair(&name, &source);
         }

@@ -139,6 +139,25 @@ impl Cluster {
         site
     }
 
+    /// Starts `count` nodes in the same world, whose stores keep their values in journal files.
+    pub(crate) async fn with_journals(&self, count: u64) -> Self {
+        let disk = |node| (node, SimDisk::with_journal(self.world.fork_random(), SimDiskOptions::default()));
+        let site = Self {
+            disks: Arc::new((1..=count).map(disk).collect()),
+            servers: Arc::default(),
+            ..self.clone()
+        };
+        for node in 1..=count {
+            site.start(node).await;
+        }
+        site
+    }
+
+    /// Changes several bytes wherever the files of a node have `marker`.
+    pub(crate) fn rot(&self, node: u64, marker: &str) {
+        self.disks[&node].rot_at(marker.as_bytes(), 0, &[0xff; 6]);
+    }
+
     /// Starts a node. A restarted node keeps its disk.
     pub(crate) async fn start(&self, node: u64) {
         self.start_holding(node, None).await;

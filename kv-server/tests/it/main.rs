@@ -33,6 +33,7 @@ mod library;
 mod load;
 mod local;
 mod logins;
+mod lost_history;
 #[cfg(feature = "http")]
 mod members;
 #[cfg(feature = "http")]

@@ -98,7 +98,12 @@ pub(crate) async fn skip(lifecycle: &Lifecycle, proposals: &Proposals, time: Dur
 }
 
 /// Proposes a tick. Returns whether there is more work.
-async fn tick(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, frees_space: bool) -> bool {
+pub(super) async fn tick(
+    lifecycle: &Lifecycle,
+    running: &Running,
+    proposals: &Proposals,
+    frees_space: bool,
+) -> bool {
     let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space };
     let reply = proposals.order(running, &order, lifecycle.runtime.now() + TIMEOUT).await;
     matches!(reply, Some(Reply::Expired { count }) if count > 0)

@@ -34,6 +34,7 @@ impl Lifecycle {
             damaged_count: self.findings.damaged_count.load(Ordering::Relaxed),
             is_stop_unrecorded: self.findings.is_stop_unrecorded.load(Ordering::Relaxed),
             repair_count: self.host.damage().repair_count(),
+            lost_version_count: self.host.lost_version_count() as u64,
             scrubbed_ms: *locked(&self.findings.scrubbed_ms),
             is_disk_full: self.space.shortage().is_some(),
             due_index: self.findings.due_index.load(Ordering::Relaxed),

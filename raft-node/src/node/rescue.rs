@@ -111,7 +111,7 @@ impl Rescue {
                 }
             }
             if donors.silent.is_empty() || self.runtime.now() >= deadline {
-                return self.purge_damaged_entries(what).await;
+                return self.give_up_old_data(what).await;
             }
             if !is_logged {
                 tracing::error!(%what, members = ?donors.silent, "the data is damaged: waiting for other members");
@@ -136,16 +136,29 @@ impl Rescue {
         Ok(true)
     }
 
-    /// Shortens the log if all damage is in entries that the state has, and otherwise fails with `what`. This is the last resort,
-    /// because a member may need the other entries for its own repair.
-    async fn purge_damaged_entries(&self, what: String) -> io::Result<()> {
+    /// Does without the damaged data if all of it is old: versions that only the history has, and log entries that the state
+    /// contains. Otherwise fails with `what`. This is the last resort, because a member may need the other entries for its own
+    /// repair.
+    async fn give_up_old_data(&self, what: String) -> io::Result<()> {
         let suspects = self.repairer.reports.suspects();
-        let covers = |saved: &LogId| {
-            suspects.iter().all(|it| matches!(it, Suspect::Entry(index) if *index <= saved.index))
-        };
-        let saved = self.saved.filter(covers).ok_or_else(|| disk::damaged(what))?;
-        self.repairer.run(move |_, log| log.purge(saved)).await?;
-        self.repairer.reports.note_repair(&format!("the log up to entry {}", saved.index), "the saved state");
+        let entries =
+            suspects.iter().filter_map(|it| if let Suspect::Entry(index) = it { Some(*index) } else { None });
+        let last_entry = entries.max();
+        if last_entry > self.saved.map(|saved| saved.index) {
+            return Err(disk::damaged(what));
+        }
+
+        let disk = self.disk.clone();
+        let is_alone = self.addresses.is_empty();
+        if !self.repairer.run(move |rows, _| rows.give_up_history(&disk, &suspects, is_alone)).await? {
+            return Err(disk::damaged(what));
+        }
+        if let Some(saved) = self.saved.filter(|_| last_entry.is_some()) {
+            self.repairer.run(move |_, log| log.purge(saved)).await?;
+            self.repairer
+                .reports
+                .note_repair(&format!("the log up to entry {}", saved.index), "the saved state");
+        }
         Ok(())
     }
 }

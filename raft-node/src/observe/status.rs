@@ -84,6 +84,8 @@ pub struct Condition {
     pub is_stop_unrecorded: bool,
     /// Number of repairs since the process began.
     pub repair_count: u64,
+    /// Number of old versions that have no repair. The history up to their end counts as compacted on this node.
+    pub lost_version_count: u64,
     /// Wall clock in milliseconds at the end of the scrubber's last complete pass.
     pub scrubbed_ms: Option<u64>,
     /// The free space is below the reserve.

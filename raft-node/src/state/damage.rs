@@ -39,6 +39,9 @@ struct State {
     /// A task takes care of the reports. The commands for stopped nodes have none.
     has_repairer: bool,
     repair_count: u64,
+    /// Requests that were not taken yet.
+    purge: Option<u64>,
+    wants_compaction: bool,
 }
 
 /// Error of a read whose suspect was reported.
@@ -122,6 +125,28 @@ impl DamageReports {
     /// Removes a suspect that is intact or gone.
     pub(crate) fn dismiss(&self, suspect: &Suspect) {
         self.change(|state| _ = state.suspects.remove(suspect));
+    }
+
+    /// Asks for a purge of the log up to a damaged entry that has no repair.
+    pub(crate) fn ask_for_purge(&self, index: u64) {
+        self.change(|state| state.purge = state.purge.max(Some(index)));
+    }
+
+    /// Waits for such a request, and returns its index.
+    pub(crate) async fn purge_asked(&self) -> u64 {
+        self.wait_until(|state| state.purge.is_some()).await;
+        locked(&self.state).purge.take().unwrap_or_default()
+    }
+
+    /// Asks for a compaction of the history that drops the lost versions.
+    pub(crate) fn ask_for_compaction(&self) {
+        self.change(|state| state.wants_compaction = true);
+    }
+
+    /// Waits for such a request.
+    pub(crate) async fn compaction_asked(&self) {
+        self.wait_until(|state| state.wants_compaction).await;
+        locked(&self.state).wants_compaction = false;
     }
 
     pub(crate) fn has_repairer(&self) -> bool {

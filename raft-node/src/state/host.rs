@@ -14,6 +14,7 @@ mod export;
 mod forget;
 mod held_export;
 mod last_write;
+mod lost_history;
 mod marks;
 mod offline;
 mod pinned;
@@ -22,6 +23,7 @@ mod replica;
 mod rows;
 mod salvage;
 mod snapshots;
+mod stand_ins;
 mod stored_rows;
 #[cfg(test)]
 mod tests;
@@ -70,7 +72,7 @@ use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
-use crate::state::damage::DamageReports;
+use crate::state::damage::{DamageReports, Suspect};
 use crate::state::head::StateHead;
 #[doc(hidden)]
 pub use crate::state::memory::{IndexTooLarge, MemoryLimits, MemoryUse};
@@ -222,7 +224,7 @@ impl<S: StateMachine> Host<S> {
         Ok(Self::of(Core::new(disk, runtime, config, memory, state)?, machine))
     }
 
-    /// As [`Host::open`], on several threads.
+    /// As [`Host::open`], on several threads, and without the old versions that this node has given up.
     pub(crate) async fn open_on_threads(
         disk: Disk,
         machine: Arc<S>,
@@ -230,7 +232,8 @@ impl<S: StateMachine> Host<S> {
         config: HostConfig,
         memory: MemoryLimits,
     ) -> io::Result<Self> {
-        let state = Opening::begin(&disk, &config, memory.index)?.read_on_threads(&runtime).await?;
+        let opening = Opening::begin(&disk, &config, memory.index)?.with_saved_stand_ins()?;
+        let state = opening.read_on_threads(&runtime).await?;
         Ok(Self::of(Core::new(disk, runtime, config, memory, state)?, machine))
     }
 
@@ -261,6 +264,24 @@ impl<S: StateMachine> Host<S> {
         StoredRows::of(&self.core)
     }
 
+    /// Returns the number of old versions that this node has given up, and that the history still has.
+    pub(crate) fn lost_version_count(&self) -> usize {
+        self.core.summary().lost_version_count
+    }
+
+    /// Has the other members asked for these versions again, and waits for that.
+    pub(crate) async fn repair_lost_versions(&self) {
+        let rows: Vec<Bytes> = {
+            let replica = self.core.replica();
+            let lost = replica.lost.iter();
+            lost.flat_map(|(name, it)| StoredRows::rows_of_version(name, it.kept.version.revision)).collect()
+        };
+        if !rows.is_empty() {
+            self.core.damage.add(rows.into_iter().map(Suspect::Row));
+            self.core.damage.all_repaired().await;
+        }
+    }
+
     /// Pins the revision of the present state.
     pub(crate) fn pin(&self) -> Pin {
         let replica = self.core.replica();
@@ -284,6 +305,7 @@ impl<S: StateMachine> Host<S> {
         read: impl FnOnce(&dyn VersionsRead) -> io::Result<T>,
     ) -> Result<T, PinError> {
         let replica = self.core.replica();
+        replica.check_pin(pin)?;
         pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, None, read)
     }
 
@@ -299,6 +321,7 @@ impl<S: StateMachine> Host<S> {
         loop {
             let unfinished = {
                 let replica = self.core.replica();
+                pin.map_or(Ok(()), |pin| replica.check_pin(pin))?;
                 let mut view = View::of(&replica);
                 view.loads = loads.take().map(RefCell::new);
                 let mut read = |rows: &dyn VersionsRead| read(rows, &replica.applied);

@@ -189,9 +189,10 @@ impl Core {
         let changed = changed.and_then(|changed| replica.end_round(&sessions).map(|()| changed))?;
         let Replica { applied, unsaved_count, ref tree, .. } = *replica;
         let is_full = tree.unsaved_size >= self.config.unsaved_size_max || unsaved_count >= UNSAVED_COUNT_MAX;
+        let is_comparable = replica.lost.has_exact_hashes();
         drop(replica);
         assert!(before <= applied.revision, "the state goes back from revision {before} to {applied:?}");
-        if let Some(index) = applied.index().filter(|_| applied.log_id != last_before) {
+        if let Some(index) = applied.index().filter(|_| applied.log_id != last_before && is_comparable) {
             locked(&self.marks).add(index, applied.state_hash);
         }
         self.wake(before);

@@ -9,6 +9,7 @@ use std::io;
 
 use bytes::Bytes;
 
+use super::lost_history::StandIn;
 use super::replica::Replica;
 use super::rows::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, damaged, successor};
 use super::rows::tree::Tree;
@@ -143,6 +144,16 @@ impl ExportCursor {
         self.changed = self.changed.split_off(&next);
         self.next = next;
         Ok(rows)
+    }
+
+    /// Leaves out a version that is lost, unless it was the newest one of an existing row when the export began. Returns whether
+    /// the export does without it.
+    pub(super) fn skip_lost(&mut self, name: &[u8], stand_in: &StandIn) -> bool {
+        let key = Bytes::copy_from_slice(&version_key(CLASS_VERSION, stand_in.kept.version.revision, name));
+        if key < self.next || key >= self.end || self.is_outdated(&key) || self.changed.contains(&key) {
+            return true;
+        }
+        stand_in.kept.version.is_removal() && self.changed.insert(key)
     }
 
     /// Returns whether a key in the tree is that of a version that the history alone has.

@@ -111,6 +111,9 @@ impl Replica {
             let removed_size = self.removed_size.get_mut();
             *removed_size = removed_size.saturating_add(key.len() as u64 + u64::from(kept.version.size));
             self.tree.change(&version_key(CLASS_VERSION, kept.version.revision, key), true, None);
+            if let Some(stand_in) = self.lost.remove(key, kept.version.revision) {
+                self.tree.change(&stand_in, true, None);
+            }
             if may_be_apart(kept.version.size) {
                 self.set(&version_key(CLASS_VERSION_VALUE, kept.version.revision, key), None)?;
             }

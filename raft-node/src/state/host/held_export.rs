@@ -56,6 +56,17 @@ impl Export {
                 Err(error) => self.core.damage.recover_from(error).await?,
                 rows => return rows,
             }
+            self.skip_lost();
+        }
+    }
+
+    /// Ends the export if it needs a version that was given up instead of being repaired.
+    fn skip_lost(&self) {
+        let mut cuts = locked(&self.core.cuts);
+        let Some(cursor) = cuts.exports.get_mut(&self.id) else { return };
+        let replica = self.core.replica();
+        if !replica.lost.iter().all(|(name, stand_in)| cursor.skip_lost(name, stand_in)) {
+            cuts.exports.remove(&self.id);
         }
     }
 

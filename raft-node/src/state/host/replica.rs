@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 
 use self::loading::Loading;
+use super::lost_history::LostHistory;
 use super::pinned::Pinned;
+use super::pinned::pins::{Pin, PinError};
 use super::rows::notes::Notes;
 use super::rows::row::{
     CLASS_HEAD, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Origin, Row, damaged,
@@ -37,6 +39,7 @@ pub(crate) struct Replica {
     pub(super) versions: Versions,
     /// Versions that have left the history, for the readers of this node only.
     pub(super) pinned: Pinned,
+    pub(super) lost: LostHistory,
     pub(super) head: StateHead,
     /// Sum of the hashes of the machine's rows, modulo 2^128.
     pub(super) machine_hash: u128,
@@ -174,6 +177,7 @@ impl Replica {
             tree,
             versions,
             pinned,
+            lost: LostHistory::default(),
             machine_hash: head.rows_hash.wrapping_sub(table.hash()),
             history: History::new(head.revision()),
             notes: Notes::new(head.last_applied.map_or(0, |last| last.index)),
@@ -193,6 +197,12 @@ impl Replica {
     /// Fails if the state is torn. It is neither changed nor saved then.
     pub(super) fn check(&self) -> io::Result<()> {
         if self.is_torn { Err(io::Error::other("an entry could not be applied")) } else { Ok(()) }
+    }
+
+    /// Fails if the reader of a pin may need a version that is lost.
+    pub(super) fn check_pin(&self, pin: &Pin) -> Result<(), PinError> {
+        let oldest = self.lost.readable_from();
+        if pin.revision() < oldest { Err(PinError::Lost { oldest }) } else { Ok(()) }
     }
 
     /// Returns the last revision that the index has completely.
@@ -240,8 +250,20 @@ impl Replica {
     /// sessions and records.
     pub(super) fn verify(&self, sessions: &Sessions) -> io::Result<u64> {
         let (mut count, mut sum) = (sessions.session_count() + sessions.record_count(), sessions.hash());
-        for row in self.tree.rows(&[], &[CLASSES_END], BATCH_ROWS_MAX) {
-            let (key, (row, value)) = row?;
+        for item in self.tree.items(&[], &[CLASSES_END], BATCH_ROWS_MAX) {
+            let (key, item) = item?;
+            if let Some(stand_in) = self.lost.of_row(&key) {
+                // A large value has lost only pieces, which are in no hash.
+                let hash = if key[0] == CLASS_VERSION {
+                    stand_in.kept.hash
+                } else {
+                    Row::decode(&key, item)?.hash(&key)
+                };
+                count += 1;
+                sum = sum.wrapping_add(hash);
+                continue;
+            }
+            let (row, value) = self.tree.decode(&key, item)?;
             if !row.0.starts_with(&Row::of(&key, row.origin(), &value).0) {
                 return Err(damaged(&key, "its value is not the one that it names"));
             }

@@ -8,6 +8,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::Host;
+use super::lost_history::LostHistory;
 use super::rows::row::{
     CLASS_HEAD, CLASS_VERSION, CLASS_VERSION_VALUE, Key, Origin, VALUE_PIECE_SIZE, damaged, encode_head,
     unverified_value,
@@ -66,7 +67,7 @@ impl StoredRows {
         }
 
         if !lost.is_empty() {
-            head.rows_hash = self.hash_with(&Items::new())?;
+            head.rows_hash = self.hash_with(&Items::new(), &LostHistory::default())?;
             self.write(&Items::from([(Bytes::from_static(&[CLASS_HEAD]), encode_head(&head)?)]))?;
         }
         Ok(lost)

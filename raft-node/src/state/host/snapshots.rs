@@ -174,7 +174,7 @@ impl Snapshots {
 
     /// Records that the log no longer contains entries up to `index`.
     pub(crate) fn set_log_purged(&self, index: u64) {
-        self.log_purged.store(index, Ordering::Relaxed);
+        self.log_purged.fetch_max(index, Ordering::Relaxed);
     }
 
     /// Returns the number of bytes written of the current or last snapshot.
@@ -287,6 +287,13 @@ impl HeldCut {
         let Snapshots { core, written, .. } = &*self.snapshots;
         let mut writer = SnapshotWriter::create(Arc::clone(files), name, &self.head)?;
         loop {
+            if !core.replica().lost.is_empty() {
+                // A snapshot must have every row that its head has hashed.
+                core.damage.ask_for_compaction();
+                let reason =
+                    "a snapshot must wait until the leader has dropped the damaged part of the history";
+                return Err(io::Error::new(io::ErrorKind::Interrupted, reason));
+            }
             let chunk = locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk);
             if let Some(Err(error)) = chunk {
                 core.damage.recover_from(error).await?;

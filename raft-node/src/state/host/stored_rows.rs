@@ -14,13 +14,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::core::Core;
+use super::lost_history::LostHistory;
 use super::rows::notes::Notes;
 use super::rows::row::{
     CLASS_HEAD, CLASS_NOTE, CLASS_SESSION, CLASS_VERSION, CLASS_VERSION_VALUE, CLASSES_END, Key, Row,
     damaged, decode_head, guess_original, is_same_row, piece_bytes, successor,
 };
 use super::rows::tree::Tree;
-use super::rows::version_row::parts_of_key;
+use super::rows::version_row::{parts_of_key, version_key};
 use crate::disk::{Disk, locked};
 use crate::state::damage::{Scanned, Suspect};
 use crate::state::head::StateHead;
@@ -110,6 +111,25 @@ impl StoredRows {
         Ok(rows)
     }
 
+    /// Returns the state of a running node.
+    pub(super) fn core(&self) -> Option<&Core> {
+        match &self.0 {
+            Owner::Host(core) => Some(core),
+            Owner::Nobody(_) => None,
+        }
+    }
+
+    /// Returns the keys in the tree that a version may have.
+    pub(super) fn rows_of_version(name: &[u8], revision: u64) -> [Bytes; 2] {
+        [CLASS_VERSION, CLASS_VERSION_VALUE]
+            .map(|class| Bytes::copy_from_slice(&version_key(class, revision, name)))
+    }
+
+    /// Saves all applied changes.
+    pub(crate) fn save(&self) -> io::Result<()> {
+        self.while_unchanged(|_| Ok(()))
+    }
+
     pub(super) fn tree(&self) -> Tree {
         match &self.0 {
             Owner::Host(core) => core.replica().tree.saved(),
@@ -191,8 +211,7 @@ impl StoredRows {
     fn indexed_hash(&self, key: &[u8]) -> Option<u128> {
         let Owner::Host(core) = &self.0 else { return None };
         let (revision, name) = parts_of_key(key).filter(|_| key[0] == CLASS_VERSION)?;
-        let kept = core.replica().versions.find(name)?.kept_at(revision)?;
-        (kept.version.revision == revision).then_some(kept.hash)
+        core.replica().versions.written_at(name, revision).map(|kept| kept.hash)
     }
 
     /// Replaces the damaged parts of a row by `copies` that it has accepted. Returns false if they do not make up its value, or
@@ -220,15 +239,15 @@ impl StoredRows {
     /// Replaces rows by `copies` if the state then has the hash in its head. Reads all rows.
     pub(crate) fn restore_by_state_hash(&self, copies: &Items) -> io::Result<bool> {
         assert!(matches!(self.0, Owner::Nobody(_)), "no entry changes the rows meanwhile");
-        match self.hash_with(copies) {
+        match self.hash_with(copies, &LostHistory::load(&self.tree())?) {
             Ok(hash) if hash == self.head()?.rows_hash => self.write(copies).map(|()| true),
             Err(error) if error.kind() != io::ErrorKind::InvalidData => Err(error),
             _ => Ok(false),
         }
     }
 
-    /// Returns the hash of all rows, with `copies` in the place of some.
-    pub(super) fn hash_with(&self, copies: &Items) -> io::Result<u128> {
+    /// Returns the hash of all rows, with `copies` and stand-ins in the place of some.
+    pub(super) fn hash_with(&self, copies: &Items, lost: &LostHistory) -> io::Result<u128> {
         let tree = self.tree();
         let mut sessions = Sessions::default();
         let mut sum = 0u128;
@@ -243,6 +262,12 @@ impl StoredRows {
                     [CLASS_SESSION, name @ ..] => {
                         let (_, value) = tree.decode_unreported(&key, item)?;
                         sessions.load_row(name, &value).map_err(|what| damaged(&key, what))?;
+                    }
+                    [CLASS_VERSION, ..]
+                        if let Some(stand_in) = lost.of_row(&key)
+                            && !copies.contains_key(&key) =>
+                    {
+                        sum = sum.wrapping_add(stand_in.kept.hash);
                     }
                     _ => sum = sum.wrapping_add(Row::decode(&key, item)?.hash(&key)),
                 }
@@ -269,7 +294,7 @@ impl StoredRows {
     }
 
     /// Runs `work` while no entry is applied, and the saved rows are those of the index.
-    fn while_unchanged<T>(&self, work: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
+    pub(super) fn while_unchanged<T>(&self, work: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
         let Owner::Host(core) = &self.0 else { return work(&self.tree()) };
         let mut sessions = locked(&core.sessions);
         core.save(&mut sessions)?;

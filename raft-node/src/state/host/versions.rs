@@ -94,6 +94,19 @@ impl Versions {
         self.find(key)?.at(revision).filter(|version| self.exists(key, version, revision))
     }
 
+    /// Returns the version of a row that `revision` has written, if it is kept.
+    pub(super) fn written_at(&self, key: &[u8], revision: u64) -> Option<Kept> {
+        self.find(key)?.kept_at(revision).filter(|kept| kept.version.revision == revision)
+    }
+
+    /// Returns whether a bulk removal at `revision` has removals in the history, or is being settled.
+    pub(super) fn has_bulk_removal_at(&self, revision: u64) -> bool {
+        let lacks_row =
+            |change: &ChangedRow| self.written_at(&change.key, revision).is_some_and(|it| !it.has_row());
+        self.unsettled_revision() == Some(revision)
+            || self.changes_from(revision, 0).take_while(|change| change.revision == revision).any(lacks_row)
+    }
+
     /// Returns whether a row exists at `revision`, given the version that the index has for it then.
     fn exists(&self, key: &[u8], version: &Version, revision: u64) -> bool {
         !version.is_removal() && !self.unsettled.hides(key, version, revision)

@@ -62,6 +62,8 @@ impl<'a> View<&'a Replica> {
         let moment = Moment { clock_ms: replica.head.time_ms, ..Moment::default() };
         let mut view = Self::new(replica, replica.applied.revision, moment);
         view.timeline.revision = replica.applied.revision;
+        // Commands must see the same history on all members, so only readers do without the lost part.
+        view.timeline.oldest = view.timeline.oldest.max(replica.lost.readable_from());
         view
     }
 }
@@ -280,7 +282,14 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
 
     fn versions(&self, key: &[u8]) -> Vec<Version> {
         let all = self.replica.versions.find(key).into_iter().flat_map(|chain| chain.since(0).rev());
-        all.filter(|version| version.revision <= self.end()).collect()
+        let mut versions: Vec<Version> = all.filter(|version| version.revision <= self.end()).collect();
+        if !self.is_command && !self.replica.lost.is_empty() {
+            // As after a compaction, the version that exists at the oldest revision is the last one.
+            let later = versions.partition_point(|version| version.revision > self.timeline.oldest);
+            let existed = versions.get(later).is_some_and(|version| !version.is_removal());
+            versions.truncate(later + usize::from(existed));
+        }
+        versions
     }
 
     fn next_version(&self, key: &[u8], revision: u64) -> Option<Version> {

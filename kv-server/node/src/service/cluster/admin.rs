@@ -292,6 +292,7 @@ fn condition_counters(running: &Running) -> impl Iterator<Item = (String, u64)> 
         (survey::DISK_FULL, condition.is_disk_full.then_some(1)),
         (survey::DAMAGED, Some(condition.damaged_count).filter(|count| *count > 0)),
         (survey::REPAIRS, Some(condition.repair_count).filter(|count| *count > 0)),
+        ("lost_versions", Some(condition.lost_version_count).filter(|count| *count > 0)),
         (survey::SCRUBBED_MS, condition.scrubbed_ms),
         (survey::DUE_INDEX, Some(condition.due_index)),
     ]);

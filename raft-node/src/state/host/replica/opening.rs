@@ -15,13 +15,16 @@ use super::loading::Loading;
 use crate::disk::Disk;
 use crate::state::head::StateHead;
 use crate::state::host::HostConfig;
+use crate::state::host::lost_history::{LostHistory, StandIn};
 use crate::state::host::pinned::Pinned;
 use crate::state::host::rows::notes::Notes;
 use crate::state::host::rows::row::{
     CLASS_HEAD, CLASS_SESSION, CLASS_VERSION_VALUE, Row, damaged, decode_head, successor,
 };
 use crate::state::host::rows::tree::Tree;
+use crate::state::host::rows::version_row::version_of_row;
 use crate::state::host::versions::Versions;
+use crate::state::host::versions::loader::Saved;
 use crate::state::session::Sessions;
 use crate::state::thread_pool::ThreadPool;
 
@@ -61,12 +64,24 @@ impl Opening {
         });
         let end = if copy.is_some() { CLASS_HEAD } else { CLASS_VERSION_VALUE };
         Ok(Self {
-            rows: SavedRows { tree: Arc::new(tree), end },
+            rows: SavedRows { tree: Arc::new(tree), lost: Arc::default(), end },
             loading: Loading::new(&head, config, index_size_max),
             pinned: Pinned::new(Arc::clone(&disk.files), config),
             head,
             copy,
         })
+    }
+
+    /// Does without the versions that the node has given up. The commands for stopped nodes report them as damage instead.
+    pub(crate) fn with_saved_stand_ins(self) -> io::Result<Self> {
+        let lost = LostHistory::load(&self.rows.tree)?;
+        Ok(self.with_stand_ins(lost))
+    }
+
+    /// Takes these stand-ins in the place of their versions.
+    pub(crate) fn with_stand_ins(mut self, lost: LostHistory) -> Self {
+        self.rows.lost = Arc::new(lost);
+        self
     }
 
     /// Reads the rows on this thread.
@@ -106,13 +121,24 @@ impl Opening {
     }
 
     fn add(&mut self, rows: Vec<CheckedRow>) -> io::Result<()> {
-        rows.iter().try_for_each(|it| self.loading.add(&it.key, &it.row, &it.value, it.hash))
+        for row in rows {
+            match row {
+                CheckedRow::Intact { key, row, value, hash } => self.loading.add(&key, &row, &value, hash)?,
+                CheckedRow::Lost { name, stand_in: StandIn { kept, clock_ms, place, .. } } => {
+                    let saved = Saved { key: &name, kept, value: &[], clock_ms, place, bulk: None };
+                    self.loading.versions.add_decoded(saved);
+                }
+            }
+        }
+        Ok(())
     }
 
     fn finish(self) -> io::Result<(Replica, Sessions)> {
         let Self { rows, head, copy, loading: Loading { sessions, versions }, pinned } = self;
         let versions = copy.map_or_else(|| versions.finish(), Ok)?;
         let mut replica = Replica::new(rows.tree.saved(), versions, pinned, head, &sessions)?;
+        replica.lost = Arc::unwrap_or_clone(rows.lost);
+        replica.lost.retain_indexed(&replica.versions);
         if let Some(notes) = Notes::load(&replica.tree)? {
             replica.notes = notes;
         }
@@ -127,6 +153,7 @@ const FIRST_KEY: &[u8] = &[CLASS_SESSION];
 #[derive(Clone)]
 struct SavedRows {
     tree: Arc<Tree>,
+    lost: Arc<LostHistory>,
     end: u8,
 }
 
@@ -137,11 +164,9 @@ struct Batch {
     next: Option<Bytes>,
 }
 
-struct CheckedRow {
-    key: Bytes,
-    row: Row,
-    value: Bytes,
-    hash: u128,
+enum CheckedRow {
+    Intact { key: Bytes, row: Row, value: Bytes, hash: u128 },
+    Lost { name: Bytes, stand_in: StandIn },
 }
 
 impl SavedRows {
@@ -153,8 +178,13 @@ impl SavedRows {
 
     fn check(&self, items: Vec<(Bytes, Bytes)>) -> io::Result<Vec<CheckedRow>> {
         let check = |(key, item): (Bytes, Bytes)| {
+            if let Some((revision, name)) = version_of_row(&key)
+                && let Some(&stand_in) = self.lost.get(name, revision)
+            {
+                return Ok(CheckedRow::Lost { name: key.slice_ref(name), stand_in });
+            }
             let (row, value) = self.tree.decode(&key, item)?;
-            Ok(CheckedRow { hash: row.hash(&key), key, row, value })
+            Ok(CheckedRow::Intact { hash: row.hash(&key), key, row, value })
         };
         items.into_iter().filter(|(key, _)| !key.starts_with(&[CLASS_HEAD])).map(check).collect()
     }

@@ -24,6 +24,7 @@ pub(crate) struct Summary {
     pub(crate) level: u8,
     pub(crate) cluster: Option<u128>,
     pub(crate) only_member: Option<u64>,
+    pub(crate) lost_version_count: usize,
 }
 
 impl Summary {
@@ -34,6 +35,7 @@ impl Summary {
             level: replica.head.level(),
             cluster: replica.head.cluster,
             only_member: members.next().filter(|_| members.next().is_none()).map(|(id, _)| *id),
+            lost_version_count: replica.lost.len(),
         }
     }
 }

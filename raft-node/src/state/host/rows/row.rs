@@ -9,6 +9,7 @@
 //! 0x04 | revision u64 | the machine's key    row (value: version_row.rs), since format level 1
 //! 0x05 | revision u64 | the machine's key    row: large value of such a version
 //! 0x06 | ...                                 row (notes.rs), since format level 8
+//! 0x07 | revision u64 | the machine's key    row (lost_history.rs)
 //!
 //! tree sm.<generation>.pieces
 //! 0x03 | log index u64 | n u32 | piece u32   crc32c u32 of key and bytes | piece of a large value
@@ -52,6 +53,8 @@ pub(crate) const CLASS_VERSION_VALUE: u8 = 0x05;
 pub(crate) const CLASSES_END: u8 = 0x06;
 /// Notes of this node. They are in no hash and no snapshot.
 pub(crate) const CLASS_NOTE: u8 = CLASSES_END;
+/// Stand-ins for the versions that this node has lost. They are in no hash and no snapshot either.
+pub(crate) const CLASS_STAND_IN: u8 = 0x07;
 /// Maximum size in bytes of a value in one item of the store, which also contains a header. Larger values are
 /// split into pieces of this size.
 pub(crate) const VALUE_PIECE_SIZE: usize = PIECE_SIZE_MAX - HEADER_SIZE;
@@ -258,6 +261,12 @@ pub(crate) fn guess_original(key: &[u8], item: &[u8]) -> Option<Bytes> {
 /// Returns the value in a damaged item, which must not be served.
 pub(crate) fn unverified_value(item: &Bytes) -> Bytes {
     item.slice(HEADER_SIZE.min(item.len())..)
+}
+
+/// Returns the origin in a damaged item.
+pub(crate) fn unverified_origin(item: &[u8]) -> Origin {
+    item.get(ORIGIN_AT..HEADER_SIZE)
+        .map_or_else(Origin::default, |mut origin| Origin { index: origin.get_u64(), n: origin.get_u32() })
 }
 
 /// Returns the checksum of a row item. It covers the key, the kind, and everything after the checksum.

@@ -193,8 +193,19 @@ impl Tree {
         &'a self,
         from: &[u8],
         to: &'a [u8],
-        mut count: usize,
+        count: usize,
     ) -> impl Iterator<Item = io::Result<(Bytes, (Row, Bytes))>> + use<'a> {
+        let items = self.items(from, to, count);
+        items.map(|row| row.and_then(|(key, item)| self.decode(&key, item).map(|decoded| (key, decoded))))
+    }
+
+    /// As [`Tree::rows`], with the items of the rows, which are not checked.
+    pub(crate) fn items<'a>(
+        &'a self,
+        from: &[u8],
+        to: &'a [u8],
+        mut count: usize,
+    ) -> impl Iterator<Item = io::Result<(Bytes, Bytes)>> + use<'a> {
         let changes = self.unsaved.range::<[u8], _>((Bound::Included(from), Bound::Excluded(to.max(from))));
         let changes = changes.map(|(key, change)| Ok((Bytes::copy_from_slice(key), change.item())));
         let mut next = Some(Bytes::copy_from_slice(from));
@@ -205,8 +216,7 @@ impl Tree {
             Some(batch)
         });
         let items = merge(changes, batches.flatten_ok());
-        let rows = items.filter_ok(|(key, _)| !matches!(key[..], [CLASS_HEAD | CLASS_PIECE, ..]));
-        rows.map(|row| row.and_then(|(key, item)| self.decode(&key, item).map(|decoded| (key, decoded))))
+        items.filter_ok(|(key, _)| !matches!(key[..], [CLASS_HEAD | CLASS_PIECE, ..]))
     }
 
     /// Sets a row, with the pieces of its `value` if it has any. `existed` tells whether the key had a row.

@@ -15,7 +15,7 @@ use std::{io, mem};
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
-use super::row::{Key, Origin, Row, VALUE_PIECE_SIZE, damaged, key_of};
+use super::row::{CLASS_VERSION, CLASS_VERSION_VALUE, Key, Origin, Row, VALUE_PIECE_SIZE, damaged, key_of};
 use crate::machine::{Version, WRITER_SIZE_MAX};
 
 /// Row of a version, without its value.
@@ -122,6 +122,11 @@ pub(crate) fn parts_of_key(key: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_be_bytes(*revision), key))
 }
 
+/// As [`parts_of_key`], but `None` unless the key is that of a version or of its value.
+pub(crate) fn version_of_row(key: &[u8]) -> Option<(u64, &[u8])> {
+    parts_of_key(key).filter(|_| matches!(key[0], CLASS_VERSION | CLASS_VERSION_VALUE))
+}
+
 const KIND_INLINE: u8 = 1;
 const KIND_APART: u8 = 2;
 /// Number that is added to the kind of a version with a writer.
@@ -129,11 +134,10 @@ const KINDS_WITH_WRITER: u8 = 2;
 /// Bit of the kind that marks a bulk removal.
 const BULK_BIT: u8 = 0x80;
 /// Size in bytes of the fields before the value.
-const VERSION_HEADER_SIZE: usize = 1 + 5 * 8 + 4;
+pub(crate) const VERSION_HEADER_SIZE: usize = 1 + 5 * 8 + 4;
 
 #[cfg(test)]
 mod tests {
-    use super::super::row::CLASS_VERSION;
     use super::*;
 
     #[test]

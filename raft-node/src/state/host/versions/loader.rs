@@ -11,7 +11,7 @@ use super::chain::{Chain, Kept, Record};
 use super::{ChangedRow, RowKey, Versions, charges};
 use crate::state::head::Timeline;
 use crate::state::host::rows::row::{Row, damaged};
-use crate::state::host::rows::version_row::{VersionRow, parts_of_key};
+use crate::state::host::rows::version_row::{Bulk, VersionRow, parts_of_key};
 use crate::state::memory::IndexTooLarge;
 
 /// Index of the versions that were read so far.
@@ -25,6 +25,19 @@ pub(in super::super) struct Loader {
     timeline: Timeline,
     tally: Tally,
     size_max: usize,
+}
+
+/// Version that was saved.
+pub(in super::super) struct Saved<'a> {
+    /// Key of the machine's row.
+    pub(in super::super) key: &'a [u8],
+    pub(in super::super) kept: Kept,
+    /// Empty if it is not at hand.
+    pub(in super::super) value: &'a [u8],
+    pub(in super::super) clock_ms: u64,
+    /// Number of the change in its log entry.
+    pub(in super::super) place: u32,
+    pub(in super::super) bulk: Option<Bulk>,
 }
 
 /// Count of all versions, including those that did not fit.
@@ -76,17 +89,29 @@ impl Loader {
         hash: u128,
     ) -> io::Result<()> {
         let (VersionRow { version, clock_ms, bulk, .. }, value) = VersionRow::decode(key, value)?;
-        let (revision, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
+        let (_, key) = parts_of_key(key).ok_or_else(|| damaged(key, "key of a version"))?;
+        let value = value.unwrap_or_default();
+        let kept = Kept { version, hash };
+        self.add_decoded(Saved { key, kept, value: &value, clock_ms, place: row.origin().n, bulk });
+        Ok(())
+    }
+
+    /// As [`Loader::add`], with the contents of the row.
+    pub(in super::super) fn add_decoded(
+        &mut self,
+        Saved { key, kept, value, clock_ms, place, bulk }: Saved<'_>,
+    ) {
         if self.is_full() {
             self.found.clear();
             self.versions = Versions::default();
             self.tally.add_row(key);
-            return Ok(());
+            return;
         }
 
-        let key = self.add_version(key, Kept { version, hash }, &value.unwrap_or_default());
+        let revision = kept.version.revision;
+        let key = self.add_version(key, kept, value);
         if let Some(bulk) = bulk {
-            self.bulk.add(&bulk, key.clone(), revision, row.origin().n);
+            self.bulk.add(&bulk, key.clone(), revision, place);
         }
 
         let Timeline { oldest, unforgotten, .. } = self.timeline;
@@ -94,9 +119,8 @@ impl Loader {
             if self.last.first().is_some_and(|(_, last)| last.revision != revision) {
                 self.end_revision();
             }
-            self.last.push((row.origin().n, ChangedRow { revision, key, clock_ms }));
+            self.last.push((place, ChangedRow { revision, key, clock_ms }));
         }
-        Ok(())
     }
 
     fn is_full(&self) -> bool {

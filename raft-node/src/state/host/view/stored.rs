@@ -24,6 +24,10 @@ impl<R: Deref<Target = Replica>> View<R> {
     /// Reads a version from its rows. A view with loads never waits for the disk.
     pub(super) fn stored(&self, key: &[u8], version: &Version, part: Part) -> io::Result<Stored> {
         let tree = self.tree()?;
+        if self.replica.lost.get(key, version.revision).is_some() {
+            // It is before the oldest revision. An error of damage would make the reader wait for a repair.
+            return Err(io::Error::other(format!("a version of revision {} is lost", version.revision)));
+        }
         let deferred = self.loads.as_ref().and_then(|loads| Some((loads, self.kept(key, version.revision)?)));
         let Some((loads, Kept { hash, .. })) = deferred else {
             return read(|key| tree.value(key), key, version, part);
@@ -65,7 +69,7 @@ impl<R: Deref<Target = Replica>> View<R> {
 
     /// Returns the version that `revision` has written.
     fn kept(&self, key: &[u8], revision: u64) -> Option<Kept> {
-        self.replica.versions.find(key)?.kept_at(revision).filter(|kept| kept.version.revision == revision)
+        self.replica.versions.written_at(key, revision)
     }
 }
 

@@ -201,6 +201,11 @@ impl Sheet {
             condition.damaged_count,
         )?;
         writer.gauge(
+            "kv_disk_lost_versions",
+            "Damaged old versions without a copy. The history up to them counts as compacted on this node",
+            condition.lost_version_count,
+        )?;
+        writer.gauge(
             "kv_scrub_completed_timestamp_seconds",
             "End of the last pass in which the node read all its data again; 0 before the first one",
             condition.scrubbed_ms.unwrap_or(0) / 1_000,
