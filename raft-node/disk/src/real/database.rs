@@ -14,7 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use rustix::io::Errno;
 
 use self::engine::Engine;
 use self::reclaiming::{Footprint, Goal, Plan, Plans};
@@ -281,9 +280,6 @@ impl Database {
         match stored {
             Stored::Here(value) => Ok(value),
             Stored::InJournal(extents) => reader.read(&extents).map_err(|error| {
-                if Errno::from_io_error(&error) == Some(Errno::IO) {
-                    return self.engine.fail(damaged(format!("the disk cannot read a value: {error}")));
-                }
                 // The next read may get a descriptor.
                 if is_out_of_descriptors(&error) { error } else { self.engine.fail(error) }
             }),
