@@ -1,6 +1,7 @@
 //! The bytes of one connection, below the HTTP library: their time limits, charges and batched writes. It knows no route.
 
 pub(crate) mod authority;
+pub(crate) mod buffered;
 pub(crate) mod http2;
 pub(crate) mod link;
 pub(crate) mod meter;

@@ -38,7 +38,7 @@ use rpc_core::runtime::BoxFuture;
 use self::keys::{compaction, hash, kv};
 use self::lease::keep_alive;
 pub(crate) use self::method::Method;
-use self::method::{Body, Callers, Work};
+use self::method::{Body, Callers, Serving, Work};
 use self::operator::{cluster, health, maintenance, member, snapshot};
 use self::wire::encoding::Encoding;
 use self::wire::exchange::{Answer, Answers};
@@ -115,6 +115,11 @@ impl Target {
     /// Returns whether a request may take for ever.
     pub(crate) fn is_long(self) -> bool {
         self.is_work(Work::Long)
+    }
+
+    /// Returns whether the request may be served again if there is no memory for its answer.
+    pub(crate) fn is_repeatable(self) -> bool {
+        self.method.is_some_and(|method| method.serving() == Serving::Repeatable)
     }
 
     /// Returns the form of the body if it is one message. Returns `None` for a stream of messages, and for a

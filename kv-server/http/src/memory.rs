@@ -3,3 +3,4 @@
 pub(crate) mod budget;
 pub(crate) mod json_size;
 pub(crate) mod limits;
+pub(crate) mod sockets;

@@ -55,6 +55,18 @@ pub(crate) fn is_long(path: &str) -> bool {
     path.starts_with("/watch/") || flows::is_long(path)
 }
 
+/// Returns whether a request may be served again if there is no memory for its answer. Reads of keys wait for memory themselves.
+pub(crate) fn is_repeatable(method: &Method, path: &str) -> bool {
+    matches!(*method, Method::GET | Method::HEAD) && !path.starts_with("/kv/")
+}
+
+/// Returns a path for each route, with `name` as its key, prefix, token or id.
+#[cfg(test)]
+pub(crate) fn routes(name: &str) -> Vec<String> {
+    let named = ["/kv/", "/kv/*", "/watch/*", "/resolve/*"].into_iter().chain(flows::ROUTES);
+    named.chain(browse::PATHS).chain(load::PATHS).map(|route| route.replace('*', name)).collect()
+}
+
 /// Returns the form of the body, or `None` if the request has no use for one.
 pub(crate) fn whole_body(method: &Method) -> Option<Whole> {
     (method == Method::PUT).then_some(Whole { size_max: BODY_SIZE_MAX, prefix: None })

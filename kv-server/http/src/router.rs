@@ -14,6 +14,7 @@ use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use kv_client::api::Caller;
+use kv_port::answers::Reader;
 use kv_port::{Error, RequestContext};
 use rpc_core::runtime::BoxFuture;
 
@@ -31,7 +32,7 @@ use crate::request::deadline::{self, Deadline};
 use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
 use crate::request::horizon::Horizon;
-use crate::request::reply::{self, Body, HttpReply, Type};
+use crate::request::reply::{self, Body, COVERED_SIZE_MAX, HttpReply, Type};
 use crate::{etcd, plain};
 
 mod caller;
@@ -141,6 +142,15 @@ impl Form {
         match self {
             Self::Etcd(target) => target.is_long(),
             Self::Plain => plain::is_long(path),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the request may be served again if there is no memory for its answer.
+    fn is_repeatable(self, method: &Method, path: &str) -> bool {
+        match self {
+            Self::Etcd(target) => target.is_repeatable(),
+            Self::Plain => plain::is_repeatable(method, path),
             _ => false,
         }
     }
@@ -342,7 +352,7 @@ impl Router {
         (parts, mut upload): (&Parts, Box<Upload>),
         form: Form,
         deadline: Option<Deadline>,
-        link: &Link,
+        link: &Arc<Link>,
         is_charged: bool,
     ) -> HttpReply {
         let path = parts.uri.path();
@@ -392,12 +402,27 @@ impl Router {
             }
         }
         let _serving = (is_guest && !is_long && upload.has_arrived()).then(|| link.serve_guest());
-        let serve = pin!(async {
-            match form {
-                Form::Etcd(target) => etcd::serve(&gateway, target, parts, upload, &account).await,
-                // Each request takes the memory of its largest step, and is moved several times.
-                _ => Box::pin(plain::serve(&gateway, parts, upload, &account)).await,
+        // A guest that does not take its answer must not use the memory of those who have logged in.
+        let has_reader = !is_guest || is_long;
+        let mut body_copy = None;
+        if has_reader && form.is_repeatable(&parts.method, path) {
+            let arrived = upload.arrived().unwrap_or_default();
+            if account.charge(Share::Requests, arrived.len()).is_err() {
+                return form.busy(NO_MEMORY);
             }
+            body_copy = Some(arrived.to_vec());
+        }
+
+        let serve = pin!(async {
+            let reply = handle(&gateway, form, parts, upload, &account).await;
+            let size = reply.body().size();
+            let Some(body) = body_copy.filter(|_| size > COVERED_SIZE_MAX) else { return reply };
+            if link.reader.try_reserve(size).is_some() {
+                return reply;
+            }
+            drop(reply);
+            // Boxed because it is large, and few requests get here.
+            Box::pin(handle_again(&gateway, form, (parts, body), &account, link, size)).await
         });
         let reply = if is_long {
             tokio::select! {
@@ -408,12 +433,40 @@ impl Router {
         } else {
             serve.await
         };
-        // A guest that does not take its answer must not use the memory of those who have logged in.
-        if is_guest && !is_long {
-            return reply;
-        }
-        reply.map(|body: Body| body.sent_to(&link.reader))
+        if has_reader { reply.map(|body: Body| body.sent_to(&link.reader)) } else { reply }
     }
+}
+
+/// Passes a request to its API.
+async fn handle(
+    gateway: &Arc<Gateway>,
+    form: Form,
+    parts: &Parts,
+    upload: Box<Upload>,
+    account: &Arc<Account>,
+) -> HttpReply {
+    match form {
+        Form::Etcd(target) => etcd::serve(gateway, target, parts, upload, account).await,
+        // Each request takes the memory of its largest step, and is moved several times.
+        _ => Box::pin(plain::serve(gateway, parts, upload, account)).await,
+    }
+}
+
+/// Waits until there is memory for an answer of `size` bytes, and then serves its request a second time.
+async fn handle_again(
+    gateway: &Gateway,
+    form: Form,
+    (parts, body): (&Parts, Vec<u8>),
+    account: &Arc<Account>,
+    link: &Arc<Link>,
+    size: usize,
+) -> HttpReply {
+    let _reservation = link.reader.reserve(size.min(link.reader.size_max())).await;
+    // The handler must not wait for more, because all memory may be held by requests that do the same.
+    let mut gateway = gateway.clone();
+    gateway.reader = Some(Reader::unlimited(gateway.runtime.clone()));
+    let upload = Box::new(Upload::repeated(Arc::clone(link), body));
+    handle(&Arc::new(gateway), form, parts, upload, account).await
 }
 
 /// Answer to other requests at an address for monitoring.
@@ -440,16 +493,28 @@ fn charge_reply(
     version: Version,
 ) -> Result<HttpReply, Full> {
     let size = reply.body().size();
-    let charge = match request {
-        Some(charge) if reply.body().has_reader() => charge,
-        // Everyone can get the other answers. With HTTP/2, a client can leave thousands unread.
-        _ if version == Version::HTTP_2 && size > 0 => {
-            drop(request);
-            link.take(Share::Guests, REQUEST_COST + size)?
-        }
-        _ => return Ok(reply),
+    let is_http2 = version == Version::HTTP_2;
+    // HTTP/1 has one answer at a time. The charge of its connection covers a small one, and these connections are few.
+    let is_rare = link.access.is_monitoring() || !link.is_admitted;
+    let is_covered = size == 0 || !is_http2 && (size <= COVERED_SIZE_MAX || is_rare);
+    match request {
+        Some(charge) if reply.body().has_reader() => return Ok(reply.map(|body| body.charged(charge))),
+        _ if is_covered => return Ok(reply),
+        request => drop(request),
+    }
+
+    // Everyone can get the other answers. With HTTP/2, a client can leave thousands unread.
+    let take = |share| link.take(share, REQUEST_COST + size);
+    let charge = match take(Share::Guests) {
+        Ok(charge) => charge,
+        Err(Full) if is_http2 => return Err(Full),
+        // Guests must not keep a scrape from its metrics.
+        Err(Full) => match take(Share::Connections) {
+            Ok(charge) => charge,
+            Err(Full) => return Ok(Form::Plain.busy(NO_MEMORY)),
+        },
     };
-    Ok(reply.map(|body| body.charged(charge)))
+    Ok(reply.map(|body| body.charged_until_sent(charge)))
 }
 
 #[cfg(test)]
@@ -463,7 +528,7 @@ mod tests {
             size_of::<F>()
         }
         let size = size_of_result(
-            |(router, parts, upload, link): (&'static Router, &'static Parts, _, &'static Link)| {
+            |(router, parts, upload, link): (&'static Router, &'static Parts, _, &'static Arc<Link>)| {
                 router.serve((parts, upload), Form::Plain, None, link, true)
             },
         );

@@ -3,6 +3,7 @@
 //! This room leaves the meaning of a request to the router.
 
 mod facts;
+mod socket_diag;
 mod sockets;
 mod streams;
 mod tasks;
@@ -24,7 +25,6 @@ use kv_port::Node;
 use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio_rustls::TlsAcceptor;
 
@@ -35,6 +35,7 @@ pub use self::streams::serve_streams;
 pub use self::tasks::Tasks;
 use crate::config::{Access, Address, Config};
 use crate::conn::authority::Repaired;
+use crate::conn::buffered::Buffered;
 use crate::conn::link::Link;
 use crate::conn::meter::Metered;
 use crate::conn::order::after_streams;
@@ -47,6 +48,7 @@ use crate::memory::limits::{
     MONITORING_CONNECTIONS_MAX, MONITORING_MEMORY, TLS_COST, UNSENT_SIZE_MAX, connection_window,
     stream_window,
 };
+use crate::memory::sockets::SocketMemory;
 use crate::metrics::grpc_counts::GrpcCounts;
 use crate::metrics::traffic::Traffic;
 use crate::request::gateway::{Gateway, Site};
@@ -64,6 +66,8 @@ const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 const IDLE_TIME_MAX: Duration = Duration::from_secs(75);
 /// Time after which the kernel or HTTP/2 checks whether the peer of a silent connection is still there.
 const PROBE_INTERVAL: Duration = Duration::from_secs(20);
+/// Time in which a client of HTTP/2 must answer that check. The ping waits behind all that a slow client has yet to read.
+const PING_TIME_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of connections above the limit, on which all requests are refused. Further ones are
 /// dropped.
 const REFUSED_CONNECTIONS_MAX: usize = 32;
@@ -227,8 +231,9 @@ fn start(
         });
     }
     let router = Arc::new(Router::new(Arc::clone(&gateway)));
-    let connections = |budget, slots_max| Connections {
+    let connections = |budget: Budget, slots_max| Connections {
         runtime: runtime.clone(),
+        sockets: SocketMemory::new(budget.clone()),
         budget,
         node: Arc::clone(&gateway.node),
         router: Arc::clone(&router),
@@ -299,6 +304,7 @@ trait Listener: Send + 'static {
 struct Connections {
     runtime: Runtime,
     budget: Budget,
+    sockets: SocketMemory,
     node: Arc<dyn Node>,
     router: Arc<Router>,
     tls: Option<TlsAcceptor>,
@@ -421,7 +427,7 @@ impl Connections {
         pending().await
     }
 
-    async fn handshake_and_requests(&self, stream: TcpStream, link: &Arc<Link>) {
+    async fn handshake_and_requests(&self, stream: Buffered, link: &Arc<Link>) {
         let Some(tls) = self.tls.as_ref().filter(|_| link.access.has_tls()) else {
             return self.requests(stream, link, None).await;
         };
@@ -464,6 +470,7 @@ impl Connections {
             .http2()
             .timer(tasks)
             .keep_alive_interval(PROBE_INTERVAL)
+            .keep_alive_timeout(PING_TIME_MAX)
             // The router adds it, except for gRPC.
             .auto_date_header(false)
             .max_concurrent_streams(CONNECTION_REQUESTS_MAX)
@@ -477,7 +484,7 @@ impl Connections {
             // Clients of gRPC leave a server out only if they cannot connect to it. Those of HTTP/1 get status 503.
             builder = builder.http1_only();
         }
-        let stream = Repaired::new(Paced::new(stream, self.runtime.clone()));
+        let stream = Repaired::new(Paced::new(stream, self.runtime.clone(), link.socket.get().cloned()));
         let outbox = Outbox::new(Metered::new(stream, Arc::clone(link)));
         let mut connection = pin!(builder.serve_connection(TokioIo::new(outbox.clone()), service));
         let ended = tokio::select! {

@@ -15,6 +15,7 @@ mod members;
 mod metrics;
 mod node;
 mod tls;
+mod unread;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -8,7 +8,7 @@
 //! - The last quarter is for small answers.
 //! - A reader that holds much gets more only while as much stays free.
 //! - Free memory goes first to the reader that holds least, and then to the one that took its last answer soonest.
-//! - While answers wait for memory, a reader that takes nothing is evicted ([`Reader::evicted`]).
+//! - While answers wait for memory or exceed it, readers that take nothing are evicted ([`Reader::evicted`]), as few as possible.
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};

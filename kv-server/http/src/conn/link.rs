@@ -3,18 +3,21 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use kv_port::answers::Reader;
 
 use crate::config::Access;
 use crate::memory::budget::{Budget, Charge, Full, Share};
+use crate::memory::sockets::SocketCharge;
 
 /// State of one connection.
 pub(crate) struct Link {
     pub(crate) budget: Budget,
     /// Memory for the answers on this connection.
     pub(crate) reader: Reader,
+    /// Memory of its socket, if that can be measured.
+    pub(crate) socket: OnceLock<Arc<SocketCharge>>,
     /// Address of the client.
     pub(crate) address: SocketAddr,
     /// Access of the port's address at which the connection has arrived.
@@ -47,6 +50,7 @@ impl Link {
     pub(crate) fn new(budget: Budget, address: SocketAddr, access: Access, is_admitted: bool) -> Self {
         Self {
             reader: budget.reader(),
+            socket: OnceLock::new(),
             budget,
             address,
             access,

@@ -3,16 +3,20 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::memory::sockets::SocketCharge;
+
 /// Connection that fails with [`io::ErrorKind::TimedOut`] if its peer is too slow.
 pub(crate) struct Paced<T> {
     inner: T,
     runtime: Runtime,
+    socket: Option<Arc<SocketCharge>>,
     /// Ends the time for the first byte; `None` once it has arrived.
     start: Option<BoxFuture<()>>,
     /// Ends the time for the write that waits; `None` if none does.
@@ -23,11 +27,13 @@ pub(crate) struct Paced<T> {
 const START_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum time in which a peer must take some of the data that is sent to it.
 const STALL_TIME_MAX: Duration = Duration::from_secs(30);
+/// Time between two checks whether it has.
+const STALL_STEP: Duration = Duration::from_secs(5);
 
 impl<T> Paced<T> {
-    pub(crate) fn new(inner: T, runtime: Runtime) -> Self {
+    pub(crate) fn new(inner: T, runtime: Runtime, socket: Option<Arc<SocketCharge>>) -> Self {
         let start = Some(runtime.sleep(START_TIME_MAX));
-        Self { inner, runtime, start, stall: None }
+        Self { inner, runtime, socket, start, stall: None }
     }
 
     /// Returns the result of a write, or an error if writes have been waiting for too long.
@@ -36,9 +42,23 @@ impl<T> Paced<T> {
             self.stall = None;
             return written;
         }
-        let stall = self.stall.get_or_insert_with(|| self.runtime.sleep(STALL_TIME_MAX));
+        let stall =
+            self.stall.get_or_insert_with(|| Box::pin(stalled(self.runtime.clone(), self.socket.clone())));
         ready!(stall.as_mut().poll(cx));
         Poll::Ready(Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+/// Completes when the peer has taken nothing for too long. A write waits until the kernel has sent half of its queue, so that
+/// alone says little about a slow peer.
+async fn stalled(runtime: Runtime, socket: Option<Arc<SocketCharge>>) {
+    let mut delivered = None;
+    let mut time = Duration::ZERO;
+    while time < STALL_TIME_MAX {
+        runtime.sleep(STALL_STEP).await;
+        let now = socket.as_ref().map(|socket| socket.delivered());
+        time = if delivered.is_some() && now > delivered { Duration::ZERO } else { time + STALL_STEP };
+        delivered = now;
     }
 }
 
@@ -100,6 +120,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
     use super::*;
+    use crate::memory::budget::Budget;
+    use crate::memory::sockets::{Buffers, SocketMemory};
 
     /// Runs `test` in virtual time, with a connection that buffers 4 bytes.
     fn run<F>(test: impl FnOnce(Paced<DuplexStream>, DuplexStream, Runtime) -> F)
@@ -107,7 +129,7 @@ mod tests {
         F: Future<Output = ()> + Send + 'static,
     {
         let (world, (near, far)) = (World::new(1), duplex(4));
-        world.run(test(Paced::new(near, world.observer()), far, world.observer()));
+        world.run(test(Paced::new(near, world.observer(), None), far, world.observer()));
     }
 
     #[test]
@@ -122,6 +144,24 @@ mod tests {
             near.read_u8().await.unwrap();
             let later = runtime.timeout(Duration::from_secs(3_600), near.read_u8()).await;
             assert!(later.is_err(), "a client may be silent between two requests");
+        });
+    }
+
+    #[test]
+    fn a_write_may_wait_as_long_as_the_kernel_delivers_something() {
+        let world = World::new(1);
+        let runtime = world.observer();
+        world.run(async move {
+            let clock = runtime.clone();
+            let queued = move || 100usize.saturating_sub(clock.now().as_micros() as usize / 1_000_000);
+            let memory = SocketMemory::new(Budget::new(runtime.clone(), 1 << 20));
+            let socket = memory.add(Box::new(move || Buffers { queued: queued(), ..Buffers::default() }));
+            socket.note_written(100);
+
+            let (near, _far) = duplex(4);
+            let written = Paced::new(near, runtime.clone(), Some(socket)).write_all(&[0; 9]).await;
+            assert_eq!(written.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            assert_eq!(runtime.now().as_micros(), (100 + 30) * 1_000_000);
         });
     }
 

@@ -2,7 +2,7 @@
 
 /// Declares [`Method`] from the rows of the table.
 macro_rules! methods {
-    ($($name:ident: $grpc:literal, $json:literal, $body:ident, $work:ident, $callers:ident;)*) => {
+    ($($name:ident: $grpc:literal, $json:literal, $body:ident, $work:ident, $callers:ident, $serving:ident;)*) => {
         /// Method that the port serves.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Method {
@@ -49,61 +49,67 @@ macro_rules! methods {
                     $(Self::$name => Callers::$callers,)*
                 }
             }
+
+            pub(super) fn serving(self) -> Serving {
+                match self {
+                    $(Self::$name => Serving::$serving,)*
+                }
+            }
         }
     };
 }
 
 methods! {
-    Range: "/etcdserverpb.KV/Range", "kv/range", Single, Short, Users;
-    RangeStream: "/etcdserverpb.KV/RangeStream", "kv/rangestream", Single, Short, Users;
-    Put: "/etcdserverpb.KV/Put", "kv/put", Single, Short, Users;
-    DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Single, Short, Users;
-    Txn: "/etcdserverpb.KV/Txn", "kv/txn", Single, Short, Users;
-    Compact: "/etcdserverpb.KV/Compact", "kv/compaction", Single, Short, Users;
-    Watch: "/etcdserverpb.Watch/Watch", "watch", Stream, Long, Users;
-    LeaseGrant: "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Single, Short, Users;
-    LeaseRevoke: "/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Single, Short, Users;
-    LeaseKeepAlive: "/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Stream, Long, Users;
-    LeaseTimeToLive: "/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Single, Short, Users;
-    LeaseLeases: "/etcdserverpb.Lease/LeaseLeases", "lease/leases", Single, Short, Users;
-    MemberList: "/etcdserverpb.Cluster/MemberList", "cluster/member/list", Single, Short, BeforeLogin;
-    MemberAdd: "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Single, Short, Users;
-    MemberRemove: "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Single, Short, Users;
-    MemberUpdate: "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Single, Short, Users;
-    MemberPromote: "/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", Single, Short, Users;
-    Status: "/etcdserverpb.Maintenance/Status", "maintenance/status", Single, Short, Admitted;
-    Alarm: "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Single, Short, Users;
-    Defragment: "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Single, Short, Users;
-    Hash: "/etcdserverpb.Maintenance/Hash", "maintenance/hash", Single, Short, Users;
-    HashKv: "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Single, Short, Users;
-    Snapshot: "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Stream, Short, Users;
-    MoveLeader: "/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Single, Short, Users;
-    Authenticate: "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Single, Short, BeforeLogin;
-    AuthStatus: "/etcdserverpb.Auth/AuthStatus", "auth/status", Single, Short, Users;
-    AuthEnable: "/etcdserverpb.Auth/AuthEnable", "auth/enable", Single, Short, Users;
-    AuthDisable: "/etcdserverpb.Auth/AuthDisable", "auth/disable", Single, Short, Users;
-    UserAdd: "/etcdserverpb.Auth/UserAdd", "auth/user/add", Single, Short, Users;
-    UserGet: "/etcdserverpb.Auth/UserGet", "auth/user/get", Single, Short, Users;
-    UserList: "/etcdserverpb.Auth/UserList", "auth/user/list", Single, Short, Users;
-    UserDelete: "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Single, Short, Users;
-    UserChangePassword: "/etcdserverpb.Auth/UserChangePassword", "auth/user/changepw", Single, Short, Users;
-    UserGrantRole: "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Single, Short, Users;
-    UserRevokeRole: "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Single, Short, Users;
-    RoleAdd: "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Single, Short, Users;
-    RoleGet: "/etcdserverpb.Auth/RoleGet", "auth/role/get", Single, Short, Users;
-    RoleList: "/etcdserverpb.Auth/RoleList", "auth/role/list", Single, Short, Users;
-    RoleDelete: "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Single, Short, Users;
-    RoleGrantPermission: "/etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant", Single, Short, Users;
-    RoleRevokePermission: "/etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke", Single, Short, Users;
-    Lock: "/v3lockpb.Lock/Lock", "lock/lock", Single, Long, Users;
-    Unlock: "/v3lockpb.Lock/Unlock", "lock/unlock", Single, Short, Users;
-    Campaign: "/v3electionpb.Election/Campaign", "election/campaign", Single, Long, Users;
-    Proclaim: "/v3electionpb.Election/Proclaim", "election/proclaim", Single, Short, Users;
-    ElectionLeader: "/v3electionpb.Election/Leader", "election/leader", Single, Short, Users;
-    Observe: "/v3electionpb.Election/Observe", "election/observe", Stream, Long, Users;
-    Resign: "/v3electionpb.Election/Resign", "election/resign", Single, Short, Users;
-    HealthCheck: "/grpc.health.v1.Health/Check", "health/check", Single, Short, Everyone;
-    HealthWatch: "/grpc.health.v1.Health/Watch", "health/watch", Stream, Long, Everyone;
+    Range: "/etcdserverpb.KV/Range", "kv/range", Single, Short, Users, Once;
+    RangeStream: "/etcdserverpb.KV/RangeStream", "kv/rangestream", Single, Short, Users, Once;
+    Put: "/etcdserverpb.KV/Put", "kv/put", Single, Short, Users, Once;
+    DeleteRange: "/etcdserverpb.KV/DeleteRange", "kv/deleterange", Single, Short, Users, Once;
+    Txn: "/etcdserverpb.KV/Txn", "kv/txn", Single, Short, Users, Once;
+    Compact: "/etcdserverpb.KV/Compact", "kv/compaction", Single, Short, Users, Once;
+    Watch: "/etcdserverpb.Watch/Watch", "watch", Stream, Long, Users, Once;
+    LeaseGrant: "/etcdserverpb.Lease/LeaseGrant", "lease/grant", Single, Short, Users, Once;
+    LeaseRevoke: "/etcdserverpb.Lease/LeaseRevoke", "lease/revoke", Single, Short, Users, Once;
+    LeaseKeepAlive: "/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", Stream, Long, Users, Once;
+    LeaseTimeToLive: "/etcdserverpb.Lease/LeaseTimeToLive", "lease/timetolive", Single, Short, Users, Repeatable;
+    LeaseLeases: "/etcdserverpb.Lease/LeaseLeases", "lease/leases", Single, Short, Users, Repeatable;
+    MemberList: "/etcdserverpb.Cluster/MemberList", "cluster/member/list", Single, Short, BeforeLogin, Repeatable;
+    MemberAdd: "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Single, Short, Users, Once;
+    MemberRemove: "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Single, Short, Users, Once;
+    MemberUpdate: "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Single, Short, Users, Once;
+    MemberPromote: "/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", Single, Short, Users, Once;
+    Status: "/etcdserverpb.Maintenance/Status", "maintenance/status", Single, Short, Admitted, Repeatable;
+    Alarm: "/etcdserverpb.Maintenance/Alarm", "maintenance/alarm", Single, Short, Users, Once;
+    Defragment: "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Single, Short, Users, Once;
+    Hash: "/etcdserverpb.Maintenance/Hash", "maintenance/hash", Single, Short, Users, Repeatable;
+    HashKv: "/etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", Single, Short, Users, Repeatable;
+    Snapshot: "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Stream, Short, Users, Once;
+    MoveLeader: "/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", Single, Short, Users, Once;
+    Authenticate: "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Single, Short, BeforeLogin, Once;
+    AuthStatus: "/etcdserverpb.Auth/AuthStatus", "auth/status", Single, Short, Users, Repeatable;
+    AuthEnable: "/etcdserverpb.Auth/AuthEnable", "auth/enable", Single, Short, Users, Once;
+    AuthDisable: "/etcdserverpb.Auth/AuthDisable", "auth/disable", Single, Short, Users, Once;
+    UserAdd: "/etcdserverpb.Auth/UserAdd", "auth/user/add", Single, Short, Users, Once;
+    UserGet: "/etcdserverpb.Auth/UserGet", "auth/user/get", Single, Short, Users, Repeatable;
+    UserList: "/etcdserverpb.Auth/UserList", "auth/user/list", Single, Short, Users, Repeatable;
+    UserDelete: "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Single, Short, Users, Once;
+    UserChangePassword: "/etcdserverpb.Auth/UserChangePassword", "auth/user/changepw", Single, Short, Users, Once;
+    UserGrantRole: "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Single, Short, Users, Once;
+    UserRevokeRole: "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Single, Short, Users, Once;
+    RoleAdd: "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Single, Short, Users, Once;
+    RoleGet: "/etcdserverpb.Auth/RoleGet", "auth/role/get", Single, Short, Users, Repeatable;
+    RoleList: "/etcdserverpb.Auth/RoleList", "auth/role/list", Single, Short, Users, Repeatable;
+    RoleDelete: "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Single, Short, Users, Once;
+    RoleGrantPermission: "/etcdserverpb.Auth/RoleGrantPermission", "auth/role/grant", Single, Short, Users, Once;
+    RoleRevokePermission: "/etcdserverpb.Auth/RoleRevokePermission", "auth/role/revoke", Single, Short, Users, Once;
+    Lock: "/v3lockpb.Lock/Lock", "lock/lock", Single, Long, Users, Once;
+    Unlock: "/v3lockpb.Lock/Unlock", "lock/unlock", Single, Short, Users, Once;
+    Campaign: "/v3electionpb.Election/Campaign", "election/campaign", Single, Long, Users, Once;
+    Proclaim: "/v3electionpb.Election/Proclaim", "election/proclaim", Single, Short, Users, Once;
+    ElectionLeader: "/v3electionpb.Election/Leader", "election/leader", Single, Short, Users, Repeatable;
+    Observe: "/v3electionpb.Election/Observe", "election/observe", Stream, Long, Users, Once;
+    Resign: "/v3electionpb.Election/Resign", "election/resign", Single, Short, Users, Once;
+    HealthCheck: "/grpc.health.v1.Health/Check", "health/check", Single, Short, Everyone, Repeatable;
+    HealthWatch: "/grpc.health.v1.Health/Watch", "health/watch", Stream, Long, Everyone, Once;
 }
 
 /// Way in which the body of a request is read.
@@ -134,4 +140,13 @@ pub(super) enum Callers {
     Admitted,
     /// Users, if the store requires them.
     Users,
+}
+
+/// Treatment of an answer for which there is no memory. The router may drop it, and serve the request again later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Serving {
+    /// The request changes nothing, and has one answer.
+    Repeatable,
+    /// The answer is small, or the method waits for memory before it reads each part.
+    Once,
 }

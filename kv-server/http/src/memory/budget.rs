@@ -141,6 +141,13 @@ impl Budget {
         self.0.answers.used() + self.ledger().shares.iter().map(|share| share.used).sum::<usize>()
     }
 
+    /// Returns the number of bytes that the node can spare and that nothing is charged for, but at least an eighth of all it can
+    /// spare.
+    pub(crate) fn spare(&self) -> usize {
+        let room = self.ledger().room;
+        room.saturating_sub(self.used()).max(room / 8)
+    }
+
     /// Returns the size of a share in bytes while the node has room for it.
     pub(crate) fn limit(&self, share: Share) -> usize {
         self.ledger().limit(share)

@@ -19,9 +19,11 @@ use super::text::KeyObject;
 use crate::request::gateway::Gateway;
 use crate::request::reply::{self, HttpReply};
 
+pub(super) const PATHS: [&str; 6] = ["/cluster", "/whoami", "/keys", "/du", "/history", "/leases"];
+
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {
-    ["/cluster", "/whoami", "/keys", "/du", "/history", "/leases"].contains(&path)
+    PATHS.contains(&path)
 }
 
 /// Serves a request.

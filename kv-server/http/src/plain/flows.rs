@@ -39,6 +39,11 @@ enum Target<'a> {
     Retry(&'a str),
 }
 
+/// Path of each target, with `*` for the id.
+#[cfg(test)]
+pub(super) const ROUTES: [&str; 5] =
+    ["/flows", "/flows/*", "/flows/*/result", "/flows/*/cancel", "/flows/*/retry"];
+
 impl<'a> Target<'a> {
     fn of(path: &'a str) -> Option<Self> {
         let remaining = path.strip_prefix("/flows")?;
@@ -161,11 +166,14 @@ async fn list(
         Ok(search) => search,
         Err(refusal) => return Ok(refused(&refusal)),
     };
-    let lines = stream::unfold(Some(search), |search| async {
-        let mut search = search?;
+    let reader = gateway.answer_memory();
+    let lines = stream::unfold(Some((search, reader)), |state| async {
+        let (mut search, reader) = state?;
+        // The last line of a part may have a result of the largest size.
+        let _reservation = reader.reserve((LINES_SIZE + DATA_SIZE_MAX).min(reader.size_max())).await;
         match lines(&mut search).await {
             Ok(lines) if lines.is_empty() => None,
-            Ok(lines) => Some((Ok(lines), Some(search))),
+            Ok(lines) => Some((Ok(lines), Some((search, reader)))),
             Err(error) => Some((Err(error), None)),
         }
     });

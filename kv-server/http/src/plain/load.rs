@@ -7,9 +7,11 @@ use super::query::Parameters;
 use crate::request::gateway::Gateway;
 use crate::request::reply::{self, HttpReply};
 
+pub(super) const PATHS: [&str; 2] = ["/top", "/slow"];
+
 /// Returns whether a path belongs to this module.
 pub(super) fn has(path: &str) -> bool {
-    matches!(path, "/top" | "/slow")
+    PATHS.contains(&path)
 }
 
 /// Serves a request.

@@ -17,7 +17,7 @@ use hyper::Version;
 use hyper::body::{Body, Incoming};
 
 use super::gzip::Packed;
-use crate::conn::link::{Counted, Link};
+use crate::conn::link::{Count, Counted, Link};
 use crate::memory::budget::{Account, Budget, Charge, Full, Share};
 use crate::memory::limits::{BODY_TIME_MAX, BODY_WAIT, DISCARD_TIME_MAX, SMALL_BODY_SIZE_MAX, stream_window};
 use crate::metrics::grpc_counts::GrpcCounts;
@@ -115,6 +115,22 @@ impl Upload {
             failure: None,
             grpc,
             _counted: link.uploads.enter(),
+            link,
+        }
+    }
+
+    /// Returns a body that has arrived before. Its bytes are charged already.
+    pub(crate) fn repeated(link: Arc<Link>, buffer: Vec<u8>) -> Self {
+        Self {
+            is_http2: false,
+            content_length: None,
+            body: None,
+            buffer,
+            consumed: 0,
+            charge: link.empty(Share::Requests),
+            failure: None,
+            grpc: None,
+            _counted: Count::default().enter(),
             link,
         }
     }

@@ -35,7 +35,7 @@ enum Content {
 /// Maximum size of one part of a body. hyper requests the next one when there is space.
 const PART_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of a complete body that the charge of its request covers.
-const COVERED_SIZE_MAX: usize = 1024;
+pub(crate) const COVERED_SIZE_MAX: usize = 1024;
 
 impl Body {
     fn new(content: Content) -> Self {
@@ -61,12 +61,33 @@ impl Body {
         Self { _charge: Some(charge), ..self }
     }
 
+    /// Keeps the charge until the last byte has left. The HTTP library drops a body as soon as it has taken all parts, and each
+    /// of them keeps the memory of the whole.
+    pub(crate) fn charged_until_sent(mut self, charge: Charge) -> Self {
+        let (Content::Whole(bytes) | Content::Trailed(bytes, _)) = &mut self.content else {
+            return self.charged(charge);
+        };
+        *bytes = Bytes::from_owner(Charged { bytes: std::mem::take(bytes), _charge: charge });
+        self
+    }
+
     /// Returns the number of bytes that are ready to be sent.
     pub(crate) fn size(&self) -> usize {
         match &self.content {
             Content::Whole(remaining) | Content::Trailed(remaining, _) => remaining.len(),
             Content::Parts(_) => 0,
         }
+    }
+}
+
+struct Charged {
+    bytes: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 

@@ -10,13 +10,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fs, io};
 
+use futures_util::future::OptionFuture;
 use rpc_core::driver::canonical;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
+use super::socket_diag::SocketDiag;
 use super::{Accepted, Connections, Listener, PROBE_INTERVAL};
 use crate::config::{Access, Address, UnixAddress};
+use crate::conn::buffered::Buffered;
 use crate::conn::link::Link;
+use crate::memory::sockets::Probe;
 
 /// Any number of listening sockets.
 #[derive(Default)]
@@ -24,6 +28,15 @@ pub(super) struct Sockets {
     all: Vec<(Socket, Access)>,
     /// Number of connections to Unix sockets so far.
     unix_count: u16,
+    /// `None` if the kernel does not report the buffers of sockets.
+    diag: Option<Arc<SocketDiag>>,
+}
+
+/// Socket of one connection.
+pub(super) struct Stream {
+    socket: TcpStream,
+    /// `None` if its buffers cannot be measured, and are kept small instead.
+    probe: Option<Probe>,
 }
 
 enum Socket {
@@ -38,6 +51,14 @@ impl Sockets {
         let listener = listener.map_err(|error| not_opened(&error, socket, access))?;
         let bound = listener.local_addr()?;
         self.all.push((Socket::Tcp(listener), access));
+        if self.diag.is_none() {
+            match SocketDiag::open(bound) {
+                Ok(diag) => self.diag = Some(Arc::new(diag)),
+                Err(error) => {
+                    tracing::info!(%error, "socket buffers cannot be measured, so they are kept small")
+                }
+            }
+        }
         Ok(bound)
     }
 
@@ -57,18 +78,22 @@ impl Sockets {
         self.all.is_empty()
     }
 
-    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted<TcpStream>>> {
+    fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted<Stream>>> {
         for (place, (socket, access)) in self.all.iter().enumerate() {
             let accepted = match socket {
-                Socket::Tcp(listener) => listener.poll_accept(cx).map_ok(|(stream, client)| {
-                    if let Err(error) = set_options(&stream) {
+                Socket::Tcp(listener) => listener.poll_accept(cx).map_ok(|(socket, client)| {
+                    let probe = self.diag.as_ref().and_then(|diag| probe(diag, &socket, client));
+                    if let Err(error) = set_options(&socket, probe.is_some()) {
                         tracing::debug!(%error, "options of an HTTP connection not set");
                     }
-                    (stream, canonical(client))
+                    (Stream { socket, probe }, canonical(client))
                 }),
                 Socket::Unix(listener, _) => listener.poll_accept(cx).map(|accepted| {
                     self.unix_count = self.unix_count.wrapping_add(1);
-                    Ok((as_tcp(accepted?.0)?, unix_client(self.unix_count)))
+                    let socket = as_tcp(accepted?.0)?;
+                    // Its peer is never far away. If this fails, the buffer is as large as by default.
+                    let _ = SockRef::from(&socket).set_send_buffer_size(UNMEASURED_SIZE_MAX);
+                    Ok((Stream { socket, probe: None }, unix_client(self.unix_count)))
                 }),
             };
             if let Poll::Ready(accepted) = accepted {
@@ -92,19 +117,29 @@ impl Drop for Socket {
 }
 
 impl Listener for Sockets {
-    type Stream = TcpStream;
+    type Stream = Stream;
 
-    fn next(&mut self) -> impl Future<Output = io::Result<Accepted<TcpStream>>> + Send {
+    fn next(&mut self) -> impl Future<Output = io::Result<Accepted<Stream>>> + Send {
         poll_fn(|cx| self.poll_accept(cx))
     }
 
-    fn serve(
-        connections: &Connections,
-        stream: TcpStream,
-        link: &Arc<Link>,
-    ) -> impl Future<Output = ()> + Send {
-        connections.handshake_and_requests(stream, link)
+    async fn serve(connections: &Connections, Stream { socket, probe }: Stream, link: &Arc<Link>) {
+        let charge = probe.map(|probe| link.socket.get_or_init(|| connections.sockets.add(probe)));
+        let stream = Buffered::new(socket, charge.cloned(), connections.runtime.clone());
+        tokio::select! {
+            biased;
+            () = connections.handshake_and_requests(stream, link) => {}
+            Some(()) = OptionFuture::from(charge.map(|charge| charge.evicted())) => {
+                tracing::info!(address = %link.address, "HTTP connection closed: it is stalled, and socket buffers take too much memory");
+            }
+        }
     }
+}
+
+fn probe(diag: &Arc<SocketDiag>, socket: &TcpStream, client: SocketAddr) -> Option<Probe> {
+    let local = socket.local_addr().ok()?;
+    let diag = Arc::clone(diag);
+    Some(Box::new(move || diag.buffers(local, client)))
 }
 
 /// Changes the type of a stream. Both are read and written alike, and another type would compile the whole server again.
@@ -123,12 +158,13 @@ pub(crate) fn tcp_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     Ok(socket)
 }
 
-fn set_options(stream: &TcpStream) -> io::Result<()> {
+fn set_options(stream: &TcpStream, is_measured: bool) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))?;
-    // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them.
+    // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them. Bytes that are
+    // on their way do not count, so this does not slow a distant client.
     #[cfg(target_os = "linux")]
-    socket.set_tcp_notsent_lowat(128 << 10)?;
+    socket.set_tcp_notsent_lowat(if is_measured { UNSENT_SIZE_MAX } else { UNMEASURED_SIZE_MAX } as u32)?;
     stream.set_nodelay(true)
 }
 
@@ -153,5 +189,9 @@ fn not_opened(error: &io::Error, place: impl Display, access: Access) -> io::Err
     io::Error::new(error.kind(), format!("the {port} {place} cannot be opened: {why}"))
 }
 
+/// Number of unsent bytes in a socket at which writes wait.
+const UNSENT_SIZE_MAX: usize = 128 << 10;
+/// The same for a socket that has no charge.
+const UNMEASURED_SIZE_MAX: usize = 16 << 10;
 /// Number of connections that may wait to be accepted. The kernel lowers it to its own limit.
 const BACKLOG: u32 = 4_096;

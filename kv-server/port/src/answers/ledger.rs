@@ -1,5 +1,6 @@
 //! Use of the memory for answers, and the order of those that wait for it. This module has no I/O.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -209,10 +210,12 @@ impl<W> Ledger<W> {
         must_begin
     }
 
-    /// Evicts the readers that have made no progress for several looks, if others wait. Returns whether further
+    /// Evicts readers that have made no progress for several looks, as far as their memory is needed. Returns whether further
     /// looks are needed.
     pub(super) fn look_for_stalled(&mut self) -> bool {
         self.is_watched = self.is_short();
+        let mut needed = self.needed();
+        let mut stalled = Vec::new();
         for holding in self.readers.values_mut().filter(|holding| holding.sending > 0) {
             if !self.is_watched || holding.signals.taken.load(Ordering::Relaxed) >= PROGRESS_SIZE_MIN {
                 holding.signals.taken.store(0, Ordering::Relaxed);
@@ -220,13 +223,34 @@ impl<W> Ledger<W> {
                 continue;
             }
             holding.stalled_looks += 1;
-            if holding.stalled_looks >= STALLED_LOOKS_MAX && !self.order.is_empty() {
-                holding.signals.evicted.notify_one();
-                holding.stalled_looks = 0;
-                self.overtakes += 1;
+            if holding.stalled_looks >= STALLED_LOOKS_MAX {
+                stalled.push(holding);
             }
         }
+
+        // A slow reader makes progress now and then, so it comes after those that have stopped.
+        stalled.sort_by_key(|holding| Reverse((holding.stalled_looks, holding.held)));
+        for holding in stalled {
+            if needed == 0 {
+                break;
+            }
+            needed = needed.saturating_sub(holding.held);
+            holding.signals.evicted.notify_one();
+            holding.stalled_looks = 0;
+            self.overtakes += 1;
+        }
         self.is_watched
+    }
+
+    /// Returns the number of bytes that must become free: for all waiters, or else for charges beyond the size.
+    fn needed(&self) -> usize {
+        if self.order.is_empty() {
+            return self.used.saturating_sub(self.size);
+        }
+        let waiters = self.order.iter().flat_map(|rank| self.readers[&rank.reader].waiters.values());
+        let wanted = waiters.fold(self.used, |sum, queued| sum.saturating_add(queued.size));
+        // A waiter may also be held back because its reader has much already.
+        wanted.saturating_sub(self.room / 4 * 3).max(1)
     }
 
     fn is_short(&self) -> bool {

@@ -115,3 +115,28 @@ fn a_stalled_reader_is_evicted_only_if_its_memory_is_needed() {
         assert!(waiting.now_or_never().is_some());
     });
 }
+
+#[test]
+fn no_more_readers_are_evicted_than_a_waiter_needs() {
+    run(|memory, runtime| async move {
+        let readers: Vec<_> = (0..12).map(|_| memory.reader()).collect();
+        let mut answers = Vec::new();
+        for reader in &readers {
+            answers.push(load(reader).await);
+        }
+        runtime.sleep(Duration::from_secs(5) + LOOK_INTERVAL / 2).await;
+
+        let other = memory.reader();
+        assert!(runtime.timeout(LOOK_INTERVAL, other.reserve(2 * MIB)).await.is_err());
+        assert_eq!(readers.iter().filter(|reader| reader.evicted().now_or_never().is_some()).count(), 2);
+    });
+}
+
+#[test]
+fn charges_beyond_the_size_evict_a_stalled_reader_although_nothing_waits() {
+    run(|memory, runtime| async move {
+        let stalled = memory.reader();
+        let _answer = stalled.charge(vec![0; 17 * MIB].into());
+        assert!(runtime.timeout(Duration::from_secs(2), stalled.evicted()).await.is_ok());
+    });
+}
