@@ -6,15 +6,16 @@
 pub(crate) mod donors;
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::alias::EntryOf;
-use rpc_core::runtime::Runtime;
+use rpc_core::runtime::{Instant, Runtime};
 
 use self::donors::{Donors, ItemName};
 use crate::config::NodeConfig;
+use crate::disk::locked;
 use crate::host::{DamagedRow, Items, StoredRows};
 use crate::state::damage::{DamageReports, Suspect};
 use crate::state::thread_pool::ThreadPool;
@@ -25,6 +26,8 @@ use crate::types::{StoredMembership, TypeConfig};
 
 /// Pause between two rounds that leave damage.
 pub(crate) const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// Time for which an old version waits for members that do not answer. Giving it up ends the watches that need it.
+const HISTORY_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size in bytes of the unproven items of one round.
 const UNPROVEN_SIZE_MAX: usize = 16 << 20;
 
@@ -34,6 +37,9 @@ pub(crate) struct Repairer {
     log: StoredLog,
     pub(crate) reports: Arc<DamageReports>,
     thread: ThreadPool,
+    runtime: Runtime,
+    /// Start of the first round since the last one that has left no damage.
+    asking_since: Mutex<Option<Instant>>,
 }
 
 /// Damage that a round has left.
@@ -64,7 +70,8 @@ impl Repairer {
         log: StoredLog,
         reports: Arc<DamageReports>,
     ) -> Self {
-        Self { rows, log, reports, thread: ThreadPool::new(runtime.clone(), "scrub", 1) }
+        let thread = ThreadPool::new(runtime.clone(), "scrub", 1);
+        Self { rows, log, reports, thread, runtime: runtime.clone(), asking_since: Mutex::new(None) }
     }
 
     /// Runs `work` on the thread.
@@ -88,10 +95,13 @@ impl Repairer {
 
     /// Tries to repair each suspect once. The next sync of the store makes that durable.
     pub(crate) async fn round(&self, donors: &mut Donors) -> io::Result<Unrepaired> {
+        let now = self.runtime.now();
+        let is_overdue = now - *locked(&self.asking_since).get_or_insert(now) >= HISTORY_PATIENCE;
+
         let mut left = Unrepaired::default();
         for suspect in self.reports.suspects() {
             let unrepaired = match &suspect {
-                Suspect::Row(key) => self.settle_row(key, donors, &mut left).await?,
+                Suspect::Row(key) => self.settle_row(key, donors, &mut left, is_overdue).await?,
                 Suspect::Entry(index) => self.settle_entry(*index, donors).await?,
             };
             match unrepaired {
@@ -100,6 +110,9 @@ impl Repairer {
             }
         }
         self.reports.set_widespread(left.is_widespread);
+        if left.names.is_empty() {
+            *locked(&self.asking_since) = None;
+        }
         Ok(left)
     }
 
@@ -109,11 +122,14 @@ impl Repairer {
         key: &Bytes,
         donors: &mut Donors,
         left: &mut Unrepaired,
+        is_overdue: bool,
     ) -> io::Result<Option<String>> {
         let damaged = self.repair_row(key, donors, left).await?;
+        let may_give_up = donors.silent.is_empty() || is_overdue;
         let key = key.clone();
         self.run(move |rows, _| match damaged {
-            Some(row) => Ok((!rows.give_up_if_old(&row)?).then(|| row.describe())),
+            Some(row) if rows.is_given_up(&row) || may_give_up && rows.give_up_if_old(&row)? => Ok(None),
+            Some(row) => Ok(Some(row.describe())),
             None => rows.regain_if_intact(&key).map(|()| None),
         })
         .await

@@ -192,6 +192,7 @@ fn a_version_comes_back_with_the_member_that_has_it() {
         for node in [1, 2] {
             cluster.rot(node, MARKER);
         }
+        scrub(&cluster, 1).await;
         assert_begins_at(&cluster, 1, "k", new).await;
 
         cluster.start(3).await;

@@ -418,6 +418,11 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
+/// Returns whether a read has failed as it does for a block that is damaged.
+fn is_bad_block(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
+}
+
 /// Locks a mutex, also after a panic under it. That has stopped the node, which may still be read.
 #[doc(hidden)]
 pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

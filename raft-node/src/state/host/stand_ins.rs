@@ -27,20 +27,22 @@ use crate::machine::Version;
 use crate::state::damage::Suspect;
 
 impl StoredRows {
+    /// Returns whether a running node does without a damaged row.
+    pub(crate) fn is_given_up(&self, row: &DamagedRow) -> bool {
+        can_have_stand_in(row)
+            && self.core().is_some_and(|core| core.replica().lost.of_row(&row.key).is_some())
+    }
+
     /// Gives up a damaged row of a running node, if only the history has it. Returns whether it is given up.
     pub(crate) fn give_up_if_old(&self, row: &DamagedRow) -> io::Result<bool> {
         let (Some(core), Some((revision, name))) = (self.core(), version_of_row(&row.key)) else {
             return Ok(false);
         };
-        // Without the row of a large value, the entry that removes it could not subtract its hash.
-        if row.key[0] != CLASS_VERSION && !row.has_intact_item() {
+        if !can_have_stand_in(row) {
             return Ok(false);
         }
 
         self.while_unchanged(|tree| {
-            if core.replica().lost.get(name, revision).is_some() {
-                return Ok(true);
-            }
             let item = tree.get(&version_key(CLASS_VERSION, revision, name))?.unwrap_or_default();
             let Some(stand_in) = from_index(core, name, revision, unverified_origin(&item).n) else {
                 return Ok(false);
@@ -101,7 +103,7 @@ impl StoredRows {
         for suspect in suspects {
             let Suspect::Row(key) = suspect else { continue };
             let Some(row) = self.examine(key)? else { continue };
-            if key[0] != CLASS_VERSION && !row.has_intact_item() {
+            if !can_have_stand_in(&row) {
                 return Ok(false);
             }
             if lost.of_row(key).is_some() {
@@ -144,6 +146,11 @@ impl StoredRows {
         }
         Ok(true)
     }
+}
+
+/// Of a large value, only pieces may be lost. Without its row, the entry that removes it could not subtract its hash.
+fn can_have_stand_in(row: &DamagedRow) -> bool {
+    row.key[0] == CLASS_VERSION || row.has_intact_item()
 }
 
 /// Returns the stand-in of a version, unless it is gone, or is the current one of its row.

@@ -20,7 +20,7 @@ use crate::real::system::lock::Lock;
 use crate::real::system::os::{OsFile, with_descriptor};
 use crate::real::system::seams::{Db, RowIter, Rows, Trees};
 use crate::real::system::{bad_blocks, ballast, directory, sizes};
-use crate::{damaged, plant};
+use crate::{damaged, is_bad_block, plant};
 
 /// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
 /// and it writes at the end of its tree.
@@ -233,7 +233,7 @@ pub(crate) fn catching<T>(work: impl FnOnce() -> sled::Result<T>) -> io::Result<
 /// whether a read or a write has failed.
 fn classify(sled: &Path, error: io::Error) -> io::Error {
     let is_unreadable = || File::open(sled.join("db")).is_ok_and(|file| bad_blocks::has_any(&OsFile(file)));
-    if bad_blocks::is_bad_block(&error) && is_unreadable() {
+    if is_bad_block(&error) && is_unreadable() {
         return damaged(format!("a block of the database cannot be read: {error}"));
     }
     error

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use sled::{DiskPtr, Log, LogRead, Lsn, MAX_MSG_HEADER_LEN, SEG_HEADER_LEN};
 
+use crate::is_bad_block;
 use crate::real::rows::limits::SEGMENT_SIZE;
-use crate::real::system::bad_blocks::is_bad_block;
 
 const CHECKSUM_SIZE: usize = 4;
 /// A page table ends with its length and its checksum, which covers neither.

@@ -7,11 +7,9 @@
 use std::fs;
 use std::io;
 
-use rustix::io::Errno;
-
 use super::os::OsFile;
 use super::seams::File;
-use crate::damaged;
+use crate::{damaged, is_bad_block};
 
 /// Size in bytes of the smallest part of a file that can be unreadable.
 const BLOCK_SIZE: u64 = 4_096;
@@ -19,10 +17,6 @@ const BLOCK_SIZE: u64 = 4_096;
 const FILLER: u8 = 0xff;
 /// Number of bytes that are read at once from a whole file.
 const CHUNK_SIZE: u64 = 1 << 20;
-
-pub(crate) fn is_bad_block(error: &io::Error) -> bool {
-    Errno::from_io_error(error) == Some(Errno::IO)
-}
 
 /// As [`File::read_exact_at`], with filler for the blocks that cannot be read.
 pub(crate) fn read(file: &dyn File, mut bytes: &mut [u8], mut offset: u64) -> io::Result<()> {

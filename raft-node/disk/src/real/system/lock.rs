@@ -12,9 +12,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::bad_blocks::is_bad_block;
 use super::error::OpenError;
 use super::folder::private;
+use crate::is_bad_block;
 
 /// Name of the lock file.
 pub(crate) const FILE: &str = "LOCK";
