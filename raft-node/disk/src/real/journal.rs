@@ -226,10 +226,29 @@ fn file_to_begin(files: &JournalFiles, is_kept: bool) -> io::Result<JournalFile>
     while files.numbers(Kind::Groups).len() < 2 {
         files.create(Kind::Groups)?;
     }
-    match newest_first(files)?.iter().find(|first| first.number == 0 || !is_kept) {
-        Some(unused) => files.open(unused.file),
-        None => files.create(Kind::Groups),
+    for first in newest_first(files)?.iter().filter(|first| first.number == 0 || !is_kept) {
+        let file = files.open(first.file)?;
+        // A zeroed block looks like the beginning of a new file too, and the values behind it are in use.
+        if !is_kept || is_all_zeros(&file, files.page_size)? {
+            return Ok(file);
+        }
     }
+    files.create(Kind::Groups)
+}
+
+/// Returns whether a file has only zeros from `position` on.
+fn is_all_zeros(JournalFile { file, .. }: &JournalFile, mut position: u64) -> io::Result<bool> {
+    let end = file.size()?;
+    let mut buffer = vec![0; ZEROS.len()];
+    while position < end {
+        let length = (end - position).min(ZEROS.len() as u64) as usize;
+        bad_blocks::read(&**file, &mut buffer[..length], position)?;
+        if buffer[..length] != ZEROS[..length] {
+            return Ok(false);
+        }
+        position += length as u64;
+    }
+    Ok(true)
 }
 
 /// Returns the rest of a file from `position` on if that seems never to have been written, and else nothing.

@@ -1,4 +1,4 @@
-//! Blocks whose reads fail with `EIO`.
+//! Blocks whose reads fail with `EIO`, or return zeros.
 
 use super::*;
 
@@ -16,11 +16,15 @@ fn value(number: u8) -> Vec<u8> {
 
 /// Returns a disk with values in full journal files.
 fn filled() -> (JournaledDisk, Opened) {
+    filled_with(COUNT)
+}
+
+fn filled_with(count: u8) -> (JournaledDisk, Opened) {
     let medium = Arc::new(Mutex::new(Medium::new(SeededRandom::new(1), BLOCK_SIZE as u64)));
     let mut disk = JournaledDisk { medium, file_size: 8 * BLOCK_SIZE as u64, opened: None };
     let opened = disk.open().unwrap();
     opened.store.keep_values(TREE, 0);
-    for number in 1..=COUNT {
+    for number in 1..=count {
         opened.store.insert(TREE, &key(number), &value(number)).unwrap();
         opened.sync().unwrap();
         opened.scheduler.run_job();
@@ -65,6 +69,30 @@ fn an_unreadable_block_costs_only_its_values() {
             opened.scheduler.run_job();
         }
         assert_eq!(changed(&disk.open().unwrap()), [number]);
+    }
+}
+
+#[test]
+fn a_file_whose_first_group_is_zeroed_is_not_taken_for_a_new_one() {
+    // One of these ends with a save, so that the start has to choose a file.
+    for count in COUNT - 8..=COUNT {
+        let (mut disk, opened) = filled_with(count);
+        opened.sync().unwrap();
+        opened.scheduler.run_job();
+        for content in locked(&disk.medium).files.contents.values_mut() {
+            for bytes in [&mut content.bytes, &mut content.durable_bytes] {
+                bytes
+                    .chunks_mut(BLOCK_SIZE)
+                    .filter(|block| has_value(block, 1))
+                    .for_each(|block| block.fill(0));
+            }
+        }
+        let opened = disk.open().unwrap();
+        for number in count + 1..count + 4 {
+            opened.store.insert(TREE, &key(number), &value(number)).unwrap();
+            opened.sync().unwrap();
+        }
+        assert_eq!(changed(&disk.open().unwrap()), [1], "{count} values");
     }
 }
 
