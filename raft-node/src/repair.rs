@@ -100,13 +100,18 @@ impl Repairer {
 
         let mut left = Unrepaired::default();
         for suspect in self.reports.suspects() {
+            let was_widespread = left.is_widespread;
             let unrepaired = match &suspect {
                 Suspect::Row(key) => self.settle_row(key, donors, &mut left, is_overdue).await?,
                 Suspect::Entry(index) => self.settle_entry(*index, donors).await?,
             };
             match unrepaired {
                 Some(name) => left.names.push(name),
-                None => self.reports.dismiss(&suspect),
+                None => {
+                    // An old version that is given up keeps no member from sending its state.
+                    left.is_widespread = was_widespread;
+                    self.reports.dismiss(&suspect);
+                }
             }
         }
         self.reports.set_widespread(left.is_widespread);
