@@ -114,7 +114,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} has returned damaged data."
-          description: The node's log names each repair. Check or replace the disk. A restart of the node ends this alert.
+          description: The node's log names each repair. Check or replace the disk. A restart of the node ends this alert, unless it has rebuilt itself within the last day.
 
       - alert: KvDiskLow
         expr: kv_disk_free_bytes{job=~".*kv-etcd.*"} < 2 * kv_disk_reserve_bytes{job=~".*kv-etcd.*"}

@@ -106,7 +106,8 @@ fn a_running_store_writes_its_own_blocks_again() {
 
 #[test]
 fn a_start_reports_what_it_cannot_do_without_as_damage() {
-    let hits: [fn(&str, usize, &[u8]) -> bool; 3] = [
+    type IsHit = fn(&str, usize, &[u8]) -> bool;
+    let hits: [IsHit; 3] = [
         |name, block, _| name == "JOURNAL.0" && block == 0,
         |name, _, _| name == "SYNCED",
         |_, _, bytes| has_value(bytes, COUNT - 1),
