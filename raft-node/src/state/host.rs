@@ -13,7 +13,6 @@ mod cut;
 mod export;
 mod forget;
 mod held_export;
-mod last_write;
 mod lost_history;
 mod marks;
 mod offline;
@@ -72,6 +71,7 @@ use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
 use crate::snapshot::{SnapshotOffer, SnapshotReceiver, on_thread};
 use crate::state::cluster_size::ClusterSize;
+use crate::state::contents::Contents;
 use crate::state::damage::{DamageReports, Suspect};
 use crate::state::head::StateHead;
 #[doc(hidden)]
@@ -280,6 +280,26 @@ impl<S: StateMachine> Host<S> {
             self.core.damage.add(rows.into_iter().map(Suspect::Row));
             self.core.damage.all_repaired().await;
         }
+    }
+
+    /// Returns the leader's wall clock at the last revision, in milliseconds since the Unix epoch, if it is known.
+    pub(crate) fn written_ms(&self) -> Option<u64> {
+        self.core.replica().last_write.map(|write| write.wall_ms).filter(|wall_ms| *wall_ms > 0)
+    }
+
+    /// Returns the fingerprint of the state. The first call after a change without a revision reads all such rows.
+    pub(crate) fn contents(&self) -> io::Result<Contents> {
+        let replica = self.core.replica();
+        let digest = match replica.unversioned_digest.get() {
+            Some(digest) => *digest,
+            None => {
+                let digest = self.read_versions(|rows, _| self.machine.unversioned_digest(rows))?;
+                *replica.unversioned_digest.get_or_init(|| digest)
+            }
+        };
+        let last_write =
+            replica.last_write.and_then(|write| replica.head.lineage.clone().until(write.index).tip());
+        Ok(Contents { digest, last_write })
     }
 
     /// Pins the revision of the present state.
