@@ -113,6 +113,17 @@ def test_emptied_members_stay_up_and_bootstrap_nothing(cluster: Cluster, rig: Ri
     cluster.check()
 
 
+def test_a_start_does_not_exit_if_its_damaged_data_is_deleted_meanwhile(rig: Rig) -> None:
+    members = Members(rig).up()
+    members.stop(1, 2)
+    damage_stopped(members)
+    members.start(VICTIM)
+    members.processes[VICTIM].wait_for_output("asks the other members")
+    empty(members.victim)
+    members.processes[VICTIM].wait_for_output("does not exit")
+    members.up().wait_until_healthy()
+
+
 def test_a_node_whose_files_were_deleted_from_their_folders_does_not_start_empty(rig: Rig) -> None:
     cluster = Cluster(rig, 1).up()
     cluster.kv("put", "key", "value")

@@ -126,12 +126,9 @@ impl StartupConfig {
         if data.cluster.is_none() && data.is_blank {
             return AfterDamage::End(self.wipe(&format!("{damage}. It had received no data")));
         }
-        match rebuild::begin(self, &data).await {
-            Ok(()) => AfterDamage::End(self.announce_rebuild(damage)),
-            Err(obstacle) => {
-                self.tell_not_rebuilt(&obstacle);
-                AfterDamage::Keep
-            }
+        match ending::prepare_at_start(self, &data).await {
+            Ending::Rebuild => AfterDamage::End(self.announce_rebuild(damage)),
+            Ending::Recorded => AfterDamage::Keep,
         }
     }
 

@@ -109,6 +109,11 @@ impl FolderState {
         matches!(self.own, Data::Missing) && (self.etcd.is_some() || self.misplaced_etcd.is_some())
     }
 
+    /// Returns whether the storage that the folder had `before` is gone, so that a node would take it for a new one.
+    pub(crate) fn is_emptied_since(&self, before: &Self) -> bool {
+        matches!(self.own, Data::Missing) || before.own.has_keys() && !self.own.has_keys()
+    }
+
     /// Returns the data that has served after that in the set-aside folder `name`, newest first. The empty path is the node's own.
     pub fn served_after(&self, name: &str) -> Vec<&str> {
         let Some(position) = self.asides.iter().position(|aside| aside.name == name) else {

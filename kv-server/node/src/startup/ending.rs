@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use raft_node::startup::DamagedData;
+
 use super::rebuild;
 use super::setup::StartupConfig;
 use crate::server::Server;
@@ -27,10 +29,7 @@ pub(super) async fn prepare(startup: &StartupConfig, server: &Server, reason: &s
             node.withdraw().await;
         }
         if is_first_round && let Err(error) = &recorded {
-            startup.surroundings.tell(&format!(
-                "{reason}. This node serves nothing, but does not exit, because it cannot record that ({error}). Restart it \
-                 only if the other members serve, or after a restore: without their data, nodes bootstrap an empty cluster"
-            ));
+            tell_staying(startup, &format!("{reason} ({error})"));
         }
 
         if wants_rebuild {
@@ -47,6 +46,38 @@ pub(super) async fn prepare(startup: &StartupConfig, server: &Server, reason: &s
         is_first_round = false;
         startup.runtime.sleep(PAUSE).await;
     }
+}
+
+/// As [`prepare`], for a start that has found damage, and may rebuild the node. The damaged files are its record.
+pub(super) async fn prepare_at_start(startup: &StartupConfig, data: &DamagedData) -> Ending {
+    let before = startup.folder.state().ok();
+    tracing::warn!("the data cannot be repaired, so this node asks the other members whether they serve");
+    let Err(obstacle) = rebuild::begin(startup, data).await else { return Ending::Rebuild };
+    startup.tell_not_rebuilt(&obstacle);
+
+    let is_emptied = || {
+        before
+            .as_ref()
+            .zip(startup.folder.state().ok())
+            .is_some_and(|(before, now)| now.is_emptied_since(before))
+    };
+    if is_emptied() {
+        tell_staying(startup, "the damaged data was deleted during this start");
+    }
+    while is_emptied() {
+        startup.runtime.sleep(PAUSE).await;
+        if rebuild::begin(startup, data).await.is_ok() {
+            return Ending::Rebuild;
+        }
+    }
+    Ending::Recorded
+}
+
+fn tell_staying(startup: &StartupConfig, reason: &str) {
+    startup.surroundings.tell(&format!(
+        "{reason}. This node serves nothing, but does not exit, because it cannot record that. Restart it only if the other \
+         members serve, or after a restore: without their data, nodes bootstrap an empty cluster"
+    ));
 }
 
 /// Time between two attempts.
