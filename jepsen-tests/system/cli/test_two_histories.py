@@ -55,6 +55,8 @@ def test_a_quorum_outlasts_a_restore_that_lacks_a_change(
     trial.wait(7)
     extent = r"\d+ keys? at revision \d+, last written at \d{4}-"
     trial.wait_for_output(f"This node has {extent}.*; 127.* has {extent}.*kv-server recover")
+    trial.wait_for_output("also lacks changes of users, roles or leases")
+    rig.run(*cluster.command(3), code=7, matches=f"This node has {extent}")
     cluster.wait_until_ready()
 
 

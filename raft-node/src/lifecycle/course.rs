@@ -217,6 +217,10 @@ impl Lifecycle {
         let Some(running) = self.drain().await else { return };
         // An error means that it has ended already.
         let _ = running.end().await;
+        // The next start refuses before it applies its log, and shows the operator only what is saved.
+        if let Err(error) = self.host.save().and(self.log.sync().await) {
+            tracing::warn!(%error, "the state could not be saved");
+        }
     }
 }
 

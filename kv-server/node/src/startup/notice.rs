@@ -35,16 +35,17 @@ pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) 
 
 /// Adds how much data each side has, if two histories meet. That changes with every write, so it is added last.
 pub(super) fn with_extents(server: &Server, decision: &Decision, notice: Notice) -> Notice {
-    let Some(Comparison { address, own_extent, other_extent, .. }) = server.node().comparison(decision)
-    else {
-        return notice;
-    };
-    let cause = format!(
+    let Some(comparison) = server.node().comparison(decision) else { return notice };
+    let Comparison { address, own_extent, other_extent, has_unversioned_changes, .. } = comparison;
+    let mut cause = format!(
         "{}. This node has {}; {address} has {}",
         notice.cause,
         describe(own_extent),
         describe(other_extent)
     );
+    if has_unversioned_changes {
+        cause += ". The restored side also lacks changes of users, roles or leases";
+    }
     Notice { cause, ..notice }
 }
 

@@ -29,7 +29,12 @@ pub(super) async fn notice(
     let others = own.members.iter().filter(|member| member.id != own.id);
     // A new node learns the members with the state, whose transfer may take minutes.
     let awaits_state = own.members.is_empty();
-    let members = if awaits_state { startup.others() } else { others.map(|it| it.address.clone()).collect() };
+    let mut members =
+        if awaits_state { startup.others() } else { others.map(|it| it.address.clone()).collect() };
+    // During a replacement, two members have one address.
+    members.retain(|address| address != startup.server.node.address());
+    members.sort_unstable();
+    members.dedup();
     let cause = match &own.phase {
         Phase::OldCopy { missing } if !missing.is_empty() => {
             format!("this node does not serve: {}", own.phase)

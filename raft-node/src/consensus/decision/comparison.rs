@@ -19,6 +19,8 @@ pub struct Comparison {
     pub own_extent: Extent,
     /// Amount of the other node's data.
     pub other_extent: Extent,
+    /// One side was restored from the other, which has since made changes that take no revision.
+    pub has_unversioned_changes: bool,
     own: Side,
     other: Side,
 }
@@ -72,10 +74,18 @@ impl Comparison {
             relation: own.compare(peer),
             own_extent: Extent::of(own),
             other_extent: Extent::of(peer),
+            has_unversioned_changes: lacks_unversioned(own, peer) || lacks_unversioned(peer, own),
             own: side(own),
             other: side(peer),
         })
     }
+}
+
+/// Returns whether `restored` is known to have begun with other unversioned rows than its `source` has now.
+fn lacks_unversioned(restored: &Report, source: &Report) -> bool {
+    let inherited = restored.info.ancestry.as_ref().and_then(|ancestry| ancestry.inherited);
+    restored.source().is_some_and(|it| it.cluster == source.cluster)
+        && inherited.zip(source.info.contents).is_some_and(|(began, now)| began.contents.digest != now.digest)
 }
 
 impl fmt::Display for Comparison {

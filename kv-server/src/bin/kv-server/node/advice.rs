@@ -195,14 +195,14 @@ impl Console {
             // These end the process, and an error is one line.
             Advice::SetAside => format!(
                 "To keep this data, and give up the writes that only the other members have, stop them, set their data aside, \
-                 and run `{}` here. To take their data, and give up the \
+                 run `{}` here, and add them again. To take their data, and give up the \
                  writes that only this node has, type this while it is stopped, and start it again: {set_aside}",
                 self.keep()
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (docs/guides/disaster-recovery.md, \"Two histories\", shows how to \
-                 read them). To keep this data instead of the other side's, stop the other members, set their data aside, and run \
-                 `{}` here. To rejoin without these writes, type this, and start it again: {set_aside}",
+                 read them). To keep this data instead of the other side's, stop the other members, set their data aside, run \
+                 `{}` here, and add them again. To rejoin without these writes, type this, and start it again: {set_aside}",
                 self.keep()
             ),
             Advice::Discard => format!(
