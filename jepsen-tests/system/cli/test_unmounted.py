@@ -16,8 +16,15 @@ def refuses(cluster: Cluster, cause: str, *nodes: int) -> None:
         assert cause in process.output()
 
 
+def have_applied_the_same(cluster: Cluster) -> bool:
+    applied = [view["applied"] for view in cluster.status().get("nodes", []) if "applied" in view]
+    return len(applied) == len(cluster.ids) and len(set(applied)) == 1
+
+
 def recover_node_2(rig: Rig, cluster: Cluster) -> None:
     cluster.kv("put", "key", "old")
+    # A member that has missed the only write is blank, and gives way to the new cluster instead of refusing.
+    eventually("all members have the write", partial(have_applied_the_same, cluster))
     cluster.stop()
     cluster.data(2).rename(rig.folder / "survivor")
     identity = flags({name: cluster.settings(2)[name] for name in ("id", "members", "data")})
