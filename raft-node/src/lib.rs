@@ -1,8 +1,8 @@
 //! Host for any replicated state machine: openraft over [`rpc_core`], with log and state in a journal and sled.
 //!
 //! Modules, each of which uses only earlier ones:
-//! - `plant`, `command`, `config`, `outcome`: planted bugs, the log format, settings, and outcomes of requests
-//! - `types`, `observe`: type configuration of openraft, and what a node reports
+//! - `plant`, `config`, `outcome`: planted bugs, settings, and outcomes of requests
+//! - `observe`: what a node reports
 //! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
 //! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
 //! - `consensus`, `startup`: rules that this crate adds to those of openraft, and the decision at a start
@@ -13,10 +13,10 @@
 //! - `node`: the public type [`Node`]
 //! - `compat`: what only earlier releases need
 //!
-//! Below them all is [`disk`], a crate of its own. Nothing here knows keys, command lines or HTTP.
+//! Below them are two crates: [`disk`], and the type configuration of openraft with the log format ([`command`]).
+//! Nothing here knows keys, command lines or HTTP.
 
 mod background;
-pub mod command;
 mod compat;
 pub mod config;
 mod consensus;
@@ -35,7 +35,6 @@ mod service;
 pub mod startup;
 mod state;
 mod storage;
-mod types;
 
 pub use compat::Change;
 pub use config::NodeConfig;
@@ -49,6 +48,9 @@ pub use observe::{minute, timings};
 pub use outcome::{ChangeError, RosterError};
 #[doc(inline)]
 pub use raft_node_disk as disk;
+use raft_node_type_config as types;
+#[doc(inline)]
+pub use raft_node_type_config::command;
 pub use raft_types::{
     FindError, Learner, MemberChange, Profile, Roster, RosterChange, RosterMember, SnapshotProgress,
 };

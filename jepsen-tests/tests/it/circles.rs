@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 21] = [
+const CRATES: [&str; 22] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -22,6 +22,7 @@ const CRATES: [&str; 21] = [
     "rpc-core/benches/peers/src",
     "raft-node/types/src",
     "raft-node/disk/src",
+    "raft-node/type-config/src",
     "raft-node/src",
     "kv-client/src",
     "kv-client/benches/peers/src",

@@ -14,6 +14,7 @@ fn sources() -> Vec<(PathBuf, String)> {
         "rpc-core/extras",
         "raft-node",
         "raft-node/disk",
+        "raft-node/type-config",
         "kv-client",
         "kv-server",
         "kv-server/backup",
@@ -91,10 +92,7 @@ fn byte_strings_are_never_arrays_of_numbers() {
 fn only_the_host_crate_knows_openraft_and_sled() {
     let strangers =
         offences(|lines, index| lines[index].contains("openraft::") || lines[index].contains("sled::"));
-    let strangers: Vec<_> = strangers
-        .iter()
-        .filter(|line| !line.contains("raft-node/src") && !line.contains("raft-node/disk/src"))
-        .collect();
+    let strangers: Vec<_> = strangers.iter().filter(|line| !line.contains("/raft-node/")).collect();
     assert!(strangers.is_empty(), "openraft or sled outside raft-node:\n{strangers:?}");
 }
 
@@ -138,6 +136,7 @@ fn no_manifest_plants_a_bug() {
         "rpc-core/macros",
         "raft-node",
         "raft-node/disk",
+        "raft-node/type-config",
         "kv-client",
         "kv-server",
         "kv-server/backup",
@@ -164,6 +163,8 @@ fn no_manifest_plants_a_bug() {
 #[test]
 fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
     let (all, mut count) = (sources(), 0);
+    let asking: Vec<&String> =
+        all.iter().map(|(_, text)| text).filter(|text| text.contains(".is_planted()")).collect();
     for (path, text) in all.iter().filter(|(path, _)| path.ends_with("src/plant.rs")) {
         for line in text.lines() {
             let constant = line.strip_prefix("pub(crate) const ").or_else(|| line.strip_prefix("pub const "));
@@ -173,7 +174,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
             count += 1;
             let asked = format!("{name}.is_planted()");
             assert!(
-                all.iter().any(|(_, text)| text.contains(&asked)),
+                asking.iter().any(|text| text.contains(&asked)),
                 "{}: nobody asks {asked}",
                 path.display()
             );
@@ -195,4 +196,24 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         kv_server::plant::accident_bugs().len(),
     ];
     assert_eq!(count, lists.iter().sum::<usize>(), "bugs, and those that are listed");
+}
+
+/// `doctest = false` spares `cargo test` a pass of rustdoc, but would also hide a new example.
+#[test]
+fn a_crate_without_doctests_has_no_examples() {
+    let sources = sources();
+    let roots = sources.iter().filter(|(path, _)| path.ends_with("src/lib.rs"));
+    for folder in roots.filter_map(|(path, _)| path.parent()) {
+        let manifest = std::fs::read_to_string(folder.join("../Cargo.toml")).expect("a manifest is readable");
+        if !manifest.contains("doctest = false") {
+            continue;
+        }
+        for (path, text) in sources.iter().filter(|(path, _)| path.starts_with(folder)) {
+            let is_example = |block: &&str| {
+                block.starts_with('\n') || block.starts_with("rust") || block.starts_with("no_run")
+            };
+            let example = text.split("```").skip(1).step_by(2).find(is_example);
+            assert_eq!(example, None, "{} has an example that no test runs", path.display());
+        }
+    }
 }

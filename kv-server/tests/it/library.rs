@@ -127,6 +127,7 @@ fn each_package_has_its_licences_and_what_its_readme_links_to() {
         "rpc-core/macros",
         "raft-node",
         "raft-node/disk",
+        "raft-node/type-config",
         "raft-node/types",
         "kv-client",
         "kv-server",

@@ -70,8 +70,8 @@ impl Candidate {
     }
 }
 
-impl From<VoteOf<TypeConfig>> for Candidate {
-    fn from(vote: VoteOf<TypeConfig>) -> Self {
+impl From<crate::types::Vote> for Candidate {
+    fn from(vote: crate::types::Vote) -> Self {
         Self(vote.leader_id.term, vote.leader_id.node_id)
     }
 }

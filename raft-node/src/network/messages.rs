@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::alias::{EntryOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
@@ -19,7 +18,7 @@ use crate::consensus::old_copy::{LogPosition, MemberRecords};
 use crate::outcome::NodeRefusal;
 use crate::state::client_command::ClientCommand;
 use crate::storage::identity::NodeName;
-use crate::types::{Member, Proposal, TypeConfig};
+use crate::types::{Entry, Member, Proposal, Vote};
 
 /// Version of all messages in this module.
 pub(crate) const VERSION: u8 = 1;
@@ -131,13 +130,13 @@ impl std::error::Error for Denied {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ballot(u64, u64, bool);
 
-impl From<VoteOf<TypeConfig>> for Ballot {
-    fn from(vote: VoteOf<TypeConfig>) -> Self {
+impl From<Vote> for Ballot {
+    fn from(vote: Vote) -> Self {
         Self(vote.leader_id.term, vote.leader_id.node_id, vote.committed)
     }
 }
 
-impl From<Ballot> for VoteOf<TypeConfig> {
+impl From<Ballot> for Vote {
     fn from(Ballot(term, node, committed): Ballot) -> Self {
         Self { leader_id: RaftLeaderId::new(term, node), committed }
     }
@@ -162,8 +161,8 @@ enum Content {
     },
 }
 
-impl From<EntryOf<TypeConfig>> for LogEntry {
-    fn from(entry: EntryOf<TypeConfig>) -> Self {
+impl From<Entry> for LogEntry {
+    fn from(entry: Entry) -> Self {
         let content = match entry.payload {
             EntryPayload::Blank => Content::Blank,
             EntryPayload::Normal(Proposal(bytes)) => Content::Command(bytes),
@@ -181,7 +180,7 @@ impl From<EntryOf<TypeConfig>> for LogEntry {
 
 impl LogEntry {
     /// Converts the entry into openraft's type. Fails if its contents are inconsistent.
-    pub(crate) fn into_entry(self) -> Result<EntryOf<TypeConfig>, Denied> {
+    pub(crate) fn into_entry(self) -> Result<Entry, Denied> {
         let Self(position, content) = self;
         let payload = match content {
             Content::Blank => EntryPayload::Blank,
@@ -497,7 +496,7 @@ mod tests {
             EntryPayload::Normal(Proposal(Bytes::from(vec![0xff; 1_000]))),
             EntryPayload::Membership(membership),
         ];
-        let entries: Vec<EntryOf<TypeConfig>> =
+        let entries: Vec<Entry> =
             payloads.into_iter().map(|payload| RaftEntry::new(position.into(), payload)).collect();
         let append = Append {
             vote: Ballot(3, 1, true),
@@ -511,7 +510,7 @@ mod tests {
         let bytes = codec::encode(&append).unwrap();
         assert!(bytes.len() < 1_200, "{}", bytes.len());
         let read: Append = codec::decode(&bytes).unwrap();
-        let entries_read: Result<Vec<EntryOf<TypeConfig>>, Denied> =
+        let entries_read: Result<Vec<Entry>, Denied> =
             read.entries.into_iter().map(LogEntry::into_entry).collect();
         assert_eq!(format!("{:?}", entries_read.unwrap()), format!("{entries:?}"));
     }

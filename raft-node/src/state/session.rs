@@ -181,7 +181,7 @@ impl Sessions {
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };
         debug_assert!(self.changed.contains(&session), "no save comes between admission and outcome");
-        let hash = record.hash(session, sequence);
+        let hash = record_hash(&record, session, sequence);
         self.hash = self.hash.wrapping_add(hash);
         match found.records.insert(sequence, Box::new(HashedRecord { record, hash, is_saved: false })) {
             Some(replaced) => {
@@ -300,7 +300,7 @@ impl Sessions {
             for (&sequence, unsaved) in found.records.iter().filter(|(_, record)| !record.is_saved) {
                 rows.push((
                     RowName { session, sequence: Some(sequence) }.key(),
-                    Some(unsaved.record.to_row()),
+                    Some(record_to_row(&unsaved.record)),
                 ));
             }
         }
@@ -339,8 +339,8 @@ impl Sessions {
             self.insert(name.session, session);
             return Ok(());
         };
-        let record = Record::from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
-        let hash = record.hash(name.session, sequence);
+        let record = record_from_row(value).ok_or("a record begins with 0 or 1 and a revision")?;
+        let hash = record_hash(&record, name.session, sequence);
         self.hash = self.hash.wrapping_add(hash);
         let session = self.table.get_mut(&name.session).ok_or("a record stands behind its session")?;
         if record.verdict == Verdict::RolledBack && plant::SNAPSHOT_WITHOUT_TOMBSTONES.is_planted() {
@@ -471,23 +471,21 @@ impl RowName {
     }
 }
 
-impl Record {
-    /// Returns the part of the state hash for the row of this record.
-    fn hash(&self, session: u64, sequence: u64) -> u128 {
-        let numbers = [session, sequence, self.revision].map(u64::to_be_bytes);
-        let verdict = [u8::from(self.verdict == Verdict::Applied)];
-        hash_all([numbers.as_flattened(), &self.detail, &verdict])
-    }
+/// Returns the part of the state hash for the row of a record.
+fn record_hash(record: &Record, session: u64, sequence: u64) -> u128 {
+    let numbers = [session, sequence, record.revision].map(u64::to_be_bytes);
+    let verdict = [u8::from(record.verdict == Verdict::Applied)];
+    hash_all([numbers.as_flattened(), &record.detail, &verdict])
+}
 
-    fn to_row(&self) -> Bytes {
-        let verdict = [u8::from(self.verdict == Verdict::RolledBack)];
-        [&verdict[..], &self.revision.to_be_bytes(), &self.detail].concat().into()
-    }
+fn record_to_row(record: &Record) -> Bytes {
+    let verdict = [u8::from(record.verdict == Verdict::RolledBack)];
+    [&verdict[..], &record.revision.to_be_bytes(), &record.detail].concat().into()
+}
 
-    fn from_row(mut row: &[u8]) -> Option<Self> {
-        let verdict = *[Verdict::Applied, Verdict::RolledBack].get(usize::from(row.try_get_u8().ok()?))?;
-        Some(Self { verdict, revision: row.try_get_u64().ok()?, detail: Bytes::copy_from_slice(row) })
-    }
+fn record_from_row(mut row: &[u8]) -> Option<Record> {
+    let verdict = *[Verdict::Applied, Verdict::RolledBack].get(usize::from(row.try_get_u8().ok()?))?;
+    Some(Record { verdict, revision: row.try_get_u64().ok()?, detail: Bytes::copy_from_slice(row) })
 }
 
 #[cfg(test)]

@@ -25,10 +25,10 @@ use rpc_core::runtime::{Aborted, BoxFuture, Elapsed, Runtime, Task};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Mutex, MutexGuard, Semaphore, mpsc, oneshot};
 
-pub(crate) mod watch;
+pub mod watch;
 
 /// Runtime of the node whose task is being polled.
-pub(crate) struct NodeRuntime {
+pub struct NodeRuntime {
     /// Used only by [`AsyncRuntime::block_on`], which only openraft's test suites call.
     tokio: tokio::runtime::Runtime,
 }
@@ -107,7 +107,7 @@ impl AsyncRuntime for NodeRuntime {
 
 /// Time on the current node's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Instant(pub(crate) rpc_core::runtime::Instant);
+pub struct Instant(pub rpc_core::runtime::Instant);
 
 impl rt::Instant for Instant {
     fn now() -> Self {
@@ -162,7 +162,7 @@ impl Sub for Instant {
 }
 
 /// Future with a deadline.
-pub(crate) struct Timeout<F> {
+pub struct Timeout<F> {
     future: Pin<Box<F>>,
     sleep: BoxFuture<()>,
 }
@@ -179,7 +179,7 @@ impl<F: Future> Future for Timeout<F> {
 }
 
 /// Random generator of the current node.
-pub(crate) struct Random(Runtime);
+pub struct Random(Runtime);
 
 impl rand::TryRng for Random {
     type Error = Infallible;
@@ -199,7 +199,7 @@ impl rand::TryRng for Random {
 }
 
 /// Channels based on tokio's `mpsc` and `oneshot`.
-pub(crate) struct Channel;
+pub struct Channel;
 
 impl rt::Mpsc for Channel {
     type Sender<T: OptionalSend> = Sender<T>;
@@ -217,7 +217,7 @@ impl rt::Mpsc for Channel {
 }
 
 /// Sending end of an `mpsc` channel.
-pub(crate) struct Sender<T>(mpsc::Sender<T>);
+pub struct Sender<T>(mpsc::Sender<T>);
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Self {
@@ -244,7 +244,7 @@ impl<T: OptionalSend> rt::MpscSender<Channel, T> for Sender<T> {
 }
 
 /// Receiving end of an `mpsc` channel.
-pub(crate) struct Receiver<T>(mpsc::Receiver<T>);
+pub struct Receiver<T>(mpsc::Receiver<T>);
 
 impl<T: OptionalSend> rt::MpscReceiver<T> for Receiver<T> {
     async fn recv(&mut self) -> Option<T> {
@@ -260,7 +260,7 @@ impl<T: OptionalSend> rt::MpscReceiver<T> for Receiver<T> {
 }
 
 /// Sending end that does not keep an `mpsc` channel open.
-pub(crate) struct WeakSender<T>(mpsc::WeakSender<T>);
+pub struct WeakSender<T>(mpsc::WeakSender<T>);
 
 impl<T> Clone for WeakSender<T> {
     fn clone(&self) -> Self {
@@ -286,7 +286,7 @@ impl rt::Oneshot for Channel {
 }
 
 /// Sending end of a `oneshot` channel.
-pub(crate) struct OneshotSender<T>(oneshot::Sender<T>);
+pub struct OneshotSender<T>(oneshot::Sender<T>);
 
 impl<T: OptionalSend> rt::OneshotSender<T> for OneshotSender<T> {
     fn send(self, value: T) -> Result<(), T> {
@@ -295,7 +295,7 @@ impl<T: OptionalSend> rt::OneshotSender<T> for OneshotSender<T> {
 }
 
 /// Mutex based on tokio's `Mutex`.
-pub(crate) struct Lock<T>(Mutex<T>);
+pub struct Lock<T>(Mutex<T>);
 
 impl<T: OptionalSend + 'static> rt::Mutex<T> for Lock<T> {
     type Guard<'a> = MutexGuard<'a, T>;

@@ -15,7 +15,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use smallvec::SmallVec;
 
 /// Type of the channel for openraft's runtime trait.
-pub(crate) struct Channel;
+pub struct Channel;
 
 impl Watch for Channel {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
@@ -81,7 +81,7 @@ impl<T> Shared<T> {
 }
 
 /// Sender of values. The channel is closed when the last sender is dropped.
-pub(crate) struct Sender<T> {
+pub struct Sender<T> {
     shared: Arc<Shared<T>>,
 }
 
@@ -140,7 +140,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Channel, T> for Sender<T> {
 }
 
 /// Receiver that reads the latest value and waits for changes.
-pub(crate) struct Receiver<T> {
+pub struct Receiver<T> {
     shared: Arc<Shared<T>>,
     /// Version of the last value that was read.
     seen: u64,

@@ -1,4 +1,6 @@
-//! Type configuration of openraft. Only this crate uses openraft, and its public types are independent of it.
+//! Type configuration of openraft: the [`command`]s in its log, the members, and its async [`runtime`].
+//!
+//! This crate is internal to `raft-node`. It is separate so that debug builds can optimize it (see `validate`).
 
 use std::fmt;
 
@@ -8,11 +10,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::Reply;
 
-pub(crate) mod runtime;
+pub mod command;
+pub mod runtime;
 
 openraft::declare_raft_types!(
     /// Types used by openraft.
-    pub(crate) TypeConfig:
+    pub TypeConfig:
         D = Proposal,
         R = Reply,
         NodeId = u64,
@@ -20,12 +23,22 @@ openraft::declare_raft_types!(
         AsyncRuntime = runtime::NodeRuntime,
 );
 
+/// Checks the invariants of openraft's state.
+///
+/// In debug builds, openraft does this at every access to the state, which unoptimized takes a fifth of a simulation. Nothing
+/// calls this function. It makes this crate compile the generic check, and other crates reuse the instances of their dependencies.
+#[cfg(debug_assertions)]
+#[inline(never)]
+pub fn validate(state: &openraft::RaftState<TypeConfig>) -> bool {
+    validit::Validate::validate(state).is_ok()
+}
+
 /// One command, encoded once ([`crate::command::Command::encode`]) and passed on as bytes.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Proposal(pub(crate) Bytes);
+pub struct Proposal(pub Bytes);
 
 /// Returns the size in bytes of the command in an entry; 0 if it has none.
-pub(crate) fn command_size(entry: &openraft::alias::EntryOf<TypeConfig>) -> usize {
+pub fn command_size(entry: &openraft::alias::EntryOf<TypeConfig>) -> usize {
     match &entry.payload {
         openraft::EntryPayload::Normal(Proposal(command)) => command.len(),
         _ => 0,
@@ -46,7 +59,7 @@ impl fmt::Display for Proposal {
 
 /// Member as recorded in the replicated membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
+pub struct Member {
     /// Random number of the data folder. It is durable before the node's first datagram, and zero only in
     /// tests.
     pub incarnation: u128,
@@ -54,9 +67,16 @@ pub(crate) struct Member {
     pub address: String,
 }
 
+/// Term and node of a leader.
+type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
+/// `VoteOf<TypeConfig>`, spelled out so that other crates can implement conversions.
+pub type Vote = openraft::Vote<LeaderId>;
+/// `EntryOf<TypeConfig>`, spelled out for the same reason.
+pub type Entry =
+    openraft::Entry<LeaderId, openraft::EntryPayload<Proposal, openraft::Membership<u64, Member>>>;
 /// Log id of an entry: its leader (term and node) and its index.
-pub(crate) type LogId = LogIdOf<TypeConfig>;
+pub type LogId = LogIdOf<TypeConfig>;
 /// Membership, with the log id of the entry that set it.
-pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
+pub type StoredMembership = StoredMembershipOf<TypeConfig>;
 /// Metadata of a snapshot for openraft.
-pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
+pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
