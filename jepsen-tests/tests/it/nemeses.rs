@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use jepsen_tests::plan::{FaultKind, Plan};
+use jepsen_tests::plan::{Fault, FaultKind, FaultStep, Plan};
+use jepsen_tests::runner::Coverage;
 use jepsen_tests::simulation::Simulation;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;
@@ -22,7 +23,7 @@ fn happen(kinds: &[FaultKind]) {
         let run =
             simulation.run(None).run.unwrap_or_else(|why| panic!("{missing:?}, seed {seed}: {why}\n{plan}"));
         // This short plan has too few operations for the usual requirements.
-        let conclusion = run.conclude(&jepsen_tests::runner::Coverage::NOTHING);
+        let conclusion = run.conclude(&Coverage::NOTHING);
         assert!(conclusion.is_passed(), "{missing:?}, seed {seed}: {conclusion}\n{plan}");
         missing.retain(|kind| run.faults.get(kind).is_none_or(|count| *count == 0));
         if missing.is_empty() {
@@ -34,6 +35,18 @@ fn happen(kinds: &[FaultKind]) {
 }
 
 const SEEDS_MAX: u64 = 40;
+
+#[test]
+fn the_history_of_a_partition_is_linearizable() {
+    let step =
+        |ms, fault| FaultStep { at: Duration::from_millis(ms), number: 1, kind: FaultKind::Isolate, fault };
+    let steps = vec![step(200, Fault::IsolateLeader), step(1_200, Fault::HealLinks)];
+    let plan = Plan { steps, duration: Duration::from_millis(1_400) };
+    let run = Simulation { nodes: Some(3), plan: Some(plan), ..Simulation::new(0) }.run(None).run.unwrap();
+
+    let conclusion = run.conclude(&Coverage { faults: 1, acknowledged: 50, ..Coverage::NOTHING });
+    assert!(conclusion.is_passed(), "{conclusion}");
+}
 
 /// The seeds of the other tests are mostly among those that have a map as their store.
 #[test]
@@ -47,7 +60,7 @@ fn nodes_with_the_real_journal_save_often_and_survive_power_cuts() {
     };
     let simulation = Simulation { nodes: Some(3), plan: Some(plan), ..Simulation::new(seed) };
     let run = simulation.run(Some(Box::new(sink))).run.unwrap();
-    let conclusion = run.conclude(&jepsen_tests::runner::Coverage::NOTHING);
+    let conclusion = run.conclude(&Coverage::NOTHING);
     assert!(conclusion.is_passed(), "{conclusion}");
     assert!(run.faults.values().any(|count| *count > 0));
     assert!(saves.load(Ordering::Relaxed) >= 10, "only {saves:?} saves");

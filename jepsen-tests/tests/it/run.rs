@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 use jepsen_tests::mounts;
+use rpc_core::sim::sweep;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -157,7 +158,8 @@ fn leaders_hand_over_disks_fill_up_and_lose_their_power() {
     let folder = TempDir::new().expect("a folder");
     let out = folder.path().to_str().expect("text");
     let faults = "power-loss,disk-full,transfer";
-    let (code, stdout, stderr) = run(&["--faults", faults, "--time", "20s", "--seed", "1", "--out", out]);
+    let time = sweep::pick("10s", "20s");
+    let (code, stdout, stderr) = run(&["--faults", faults, "--time", time, "--seed", "1", "--out", out]);
     assert_eq!(code, Some(0), "{stdout}\n{stderr}");
     let summary = fs::read(folder.path().join("summary.json")).expect("a summary");
     let summary: serde_json::Value = serde_json::from_slice(&summary).expect("JSON");

@@ -3,6 +3,13 @@
 use jepsen_tests::search::{Scope, Step, explore, replay};
 
 #[test]
+fn each_single_command_is_safe_and_has_a_way_out() {
+    let found = explore(Scope::Folder, 1);
+    assert!(found.counterexamples.is_empty(), "{:#?}", found.counterexamples);
+    assert!(found.state_count > 5, "{found:?}");
+}
+
+#[test]
 fn all_sequences_of_two_commands_are_safe_and_have_a_way_out() {
     let found = explore(Scope::Folder, 2);
     assert!(found.counterexamples.is_empty(), "{:#?}", found.counterexamples);

@@ -202,11 +202,11 @@ fn attempts_cost_a_flow_no_writes() {
 /// The first worker dies after half of the time, which continues for the second one.
 #[test]
 fn a_step_without_an_outcome_is_shown_then_stuck_and_continues_with_its_token() {
-    const PATIENCE: Duration = Duration::from_secs(3_600);
     const MINUTE: Duration = Duration::from_secs(60);
     simulate(23, async |sim, [one, other, caller]| {
+        let patience = sweep::pick(20, 60) * MINUTE;
         let serve = |client: &Client| {
-            let settings = Settings { patience: PATIENCE, ..Settings::default() };
+            let settings = Settings { patience, ..Settings::default() };
             sim.serve(Flows::with(client, settings), async |sim, flow, count| {
                 flow.step("pay", |once| sim.call("pay", once, sim.answer(count))).await
             })
@@ -214,7 +214,7 @@ fn a_step_without_an_outcome_is_shown_then_stuck_and_continues_with_its_token() 
         let _first = serve(&one);
         let flows = sim.start(&caller, 7).await;
         let begun = sim.clock.now();
-        sim.clock.sleep(PATIENCE / 2).await;
+        sim.clock.sleep(patience / 2).await;
         let trouble = flows.list().await.unwrap().remove(0).trouble.unwrap();
         assert_eq!((&*trouble.name, trouble.trouble.as_deref()), ("pay", Some("no route")));
         let (flow, steps) = flows.show("t1").await.unwrap().unwrap();
@@ -226,11 +226,11 @@ fn a_step_without_an_outcome_is_shown_then_stuck_and_continues_with_its_token() 
         let stuck = FlowOutcome::Stuck(Stuck { step: Some("pay".to_owned()), reason });
         assert_eq!(flows.run(TRIP, "t1", 7).await, Ok(stuck));
         let passed = sim.clock.now() - begun;
-        assert!(PATIENCE - MINUTE < passed && passed < PATIENCE + MINUTE, "{passed:?}");
+        assert!(patience - MINUTE < passed && passed < patience + MINUTE, "{passed:?}");
 
         // The time begins anew.
         flows.retry("t1").await.unwrap();
-        sim.clock.sleep(PATIENCE / 2).await;
+        sim.clock.sleep(patience / 2).await;
         sim.is_up.store(true, Relaxed);
         assert_eq!(flows.run(TRIP, "t1", 7).await, Ok(FlowOutcome::Done(7)));
         assert_eq!(sim.tokens(), BTreeMap::from([("pay", 1)]));

@@ -22,7 +22,9 @@ use kv_client::{Client, Endpoint};
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::rpc::{Ctx, Never};
+use rpc_core::runtime::Runtime;
 use rpc_core::sim::World;
+use tokio::sync::Notify;
 
 use crate::keyspace::Keyspace;
 
@@ -34,6 +36,8 @@ pub(crate) const SLOW: &str = "slow:7301";
 #[derive(Clone)]
 pub(crate) struct Table {
     state: Arc<Mutex<State>>,
+    /// Wakes the long polls after a request has made a revision.
+    changed: Arc<Notify>,
 }
 
 pub(crate) struct State {
@@ -124,7 +128,7 @@ impl Table {
             calls: BTreeMap::new(),
             random: SeededRandom::new(seed),
         };
-        Self { state: Arc::new(Mutex::new(state)) }
+        Self { state: Arc::new(Mutex::new(state)), changed: Arc::default() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
@@ -337,6 +341,13 @@ impl Node {
         *count
     }
 
+    /// Waits for a new revision, for the end of a lease, or for `time`.
+    pub(crate) async fn wait(&self, runtime: &Runtime, time: Duration) {
+        let next_end = self.table.lock().keyspace.leases.values().map(|term| term.end).min();
+        let time = next_end.map_or(time, |end| time.min(end.saturating_since(runtime.now())));
+        let _ = runtime.timeout(time, self.table.changed.notified()).await;
+    }
+
     pub(crate) async fn meet<T>(
         &self,
         ctx: &Ctx,
@@ -349,8 +360,17 @@ impl Node {
             state.traced.extend(ctx.trace().map(|trace| (trace.id, self.index, method)));
             state.fate(self.index, method)
         };
+        let perform = || {
+            let mut state = self.table.lock();
+            let before = state.revision;
+            let result = work(&mut state);
+            if state.revision != before {
+                self.table.changed.notify_waiters();
+            }
+            result
+        };
         match fate {
-            Fate::Serve => work(&mut self.table.lock()),
+            Fate::Serve => perform(),
             Fate::Refuse(error) => Err(error),
             Fate::RefuseLate(delay, error) => {
                 ctx.runtime.sleep(delay).await;
@@ -358,15 +378,15 @@ impl Node {
             }
             Fate::Swallow => pending().await,
             Fate::DoAndSwallow => {
-                let _ = work(&mut self.table.lock());
+                let _ = perform();
                 pending().await
             }
             Fate::DoLate(delay) => {
                 ctx.runtime.sleep(delay).await;
-                work(&mut self.table.lock())
+                perform()
             }
             Fate::DoAndForget => {
-                let _ = work(&mut self.table.lock());
+                let _ = perform();
                 Err(KvError::Unknown)
             }
         }

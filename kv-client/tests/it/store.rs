@@ -82,7 +82,8 @@ impl KvStore for Node {
     }
 
     async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
-        let end = ctx.runtime.now() + Duration::from_millis(request.wait_ms.into());
+        let begun = ctx.runtime.now();
+        let end = begun + Duration::from_millis(request.wait_ms.into());
         loop {
             let now = ctx.runtime.now();
             let work = |state: &mut State, _| {
@@ -93,7 +94,9 @@ impl KvStore for Node {
             if !reply.changes.is_empty() || now >= end {
                 return Ok(reply);
             }
-            ctx.runtime.sleep(Duration::from_millis(10)).await;
+            // A test that changes the table itself wakes nobody, so look again, less and less often.
+            let pause = (now - begun).clamp(Duration::from_millis(10), Duration::from_secs(1));
+            self.wait(&ctx.runtime, pause.min(end - now)).await;
         }
     }
 

@@ -51,17 +51,17 @@ where
     simulate(seed, count, |_| {}, test);
 }
 
-/// As [`on_cluster`], for a test that mostly waits. Heartbeats would take most of its CPU time, so Raft's timers are
-/// longer, except in the full sweep.
+/// As [`on_cluster`], for a test that mostly waits.
 pub(crate) fn on_idle_cluster<F>(seed: u64, count: u64, test: impl FnOnce(Cluster) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let configure = |config: &mut ServerConfig| {
-        config.node.timers =
-            sweep::pick(Timers::for_round_trip(Duration::from_millis(600)), Timers::default());
-    };
-    simulate(seed, count, configure, test);
+    simulate(seed, count, idle, test);
+}
+
+/// Makes Raft's timers longer, except in the full sweep. Heartbeats would take most CPU time of a test that waits.
+pub(crate) fn idle(config: &mut ServerConfig) {
+    config.node.timers = sweep::pick(Timers::for_round_trip(Duration::from_millis(1_000)), Timers::default());
 }
 
 /// As [`on_cluster`], with settings of the nodes.

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use kv_client::api::{Resolved, WriteReply};
+use kv_client::api::{Expect, Resolved, WriteReply};
 use kv_client::{Outcome, Reason};
 use tokio::io::{BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
@@ -79,6 +79,23 @@ fn typed(line: &str) -> Child {
         .kill_on_drop(true)
         .spawn()
         .unwrap()
+}
+
+#[tokio::test]
+async fn three_processes_serve_get_put_and_cas() {
+    let client = Client::start();
+    let mut dev = Dev::start(&client, None).await;
+    let library = client.library(&[dev.port, dev.port + 1, dev.port + 2]);
+    library.put("greeting", "hello").await.committed().unwrap();
+
+    let is_hello = || Expect::Value(bytes("hello"));
+    library.cas("greeting", is_hello(), "goodbye").await.committed().unwrap();
+    let late = library.cas("greeting", is_hello(), "again").await;
+    assert!(matches!(late, Outcome::NotCommitted(Reason::ConditionFailed { .. })), "{late:?}");
+    for port in dev.ports() {
+        assert_eq!(client.get(port, "greeting").await, Some(bytes("goodbye")));
+    }
+    client.stop("INT", &mut dev.child).await;
 }
 
 #[tokio::test]

@@ -456,8 +456,10 @@ fn it_halts_before_a_new_copy_that_would_fill_its_memory() {
             standby.cluster.server(node).limit_index(1 << 20);
         }
         standby.set_cut(&source, true);
-        for number in 0..500 {
-            source.put(&format!("{number:04000}"), "").await;
+        for first in (0..500).step_by(20) {
+            source
+                .commit((first..first + 20).map(|number| Operation::put(format!("{number:04000}"), "")))
+                .await;
         }
         source.compact().await;
 

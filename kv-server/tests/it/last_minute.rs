@@ -54,7 +54,7 @@ fn a_healthy_cluster_has_no_culprit_and_a_silent_member_is_named() {
 #[test]
 fn a_slow_disk_is_named_at_the_leader_and_at_a_follower() {
     for at_leader in [true, false] {
-        on_cluster(2, 3, move |cluster: Cluster| async move {
+        on_idle_cluster(2, 3, move |cluster: Cluster| async move {
             let leader = cluster.leader(&ALL).await;
             let slow = if at_leader { leader } else { others(leader)[0] };
             // The fault is new, so the mean of the minute hardly shows it.

@@ -137,7 +137,7 @@ fn many_waiters_cost_as_much_as_a_few_and_get_the_lock_in_turn() {
 
 #[test]
 fn a_user_beyond_its_share_of_the_wait_sets_polls_and_leaves_room_for_others() {
-    on_cluster(5, 1, async |cluster: Cluster| {
+    on_idle_cluster(5, 1, async |cluster: Cluster| {
         cluster.leader(&[1]).await;
         let root = cluster.library();
         for name in ["greedy", "modest"] {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use rpc_core::random::SeededRandom;
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use super::real::{self, NewFolder, OpenError};
 use super::sim::{SimDisk, SimDiskOptions};
@@ -119,7 +119,7 @@ fn the_real_store_does_what_the_model_does_also_after_it_was_opened_again() {
                 disk.store.keep_values("a", 2);
                 disk.store.keep_values("b", 0);
             }
-            for _ in 0..30 {
+            for _ in 0..sweep::pick(10, 30) {
                 agree(&*disk.store, &mut model, &mut random, 100);
                 sync(&disk.store);
             }
@@ -459,7 +459,7 @@ fn items_at_their_limits_make_no_blobs() {
     let disk = real::open(folder.path()).unwrap();
     // Adjacent keys that differ only at their end, in pairs that differ at their beginning. sled cannot
     // shorten the separators of such keys.
-    for number in 0..2_000u32 {
+    for number in 0..sweep::pick(600, 2_000_u32) {
         let mut key = number.to_be_bytes().to_vec();
         key.resize(KEY_SIZE_MAX, 7);
         disk.store.insert("rows", &key, &[1; PIECE_SIZE_MAX]).unwrap();

@@ -5,12 +5,12 @@ use std::time::Duration;
 use raft_node::status::{Phase, StopReason};
 use raft_node::{MemberChange, StartError};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::{Cluster, PATIENCE, idle};
 
 #[test]
 fn a_node_with_another_state_than_the_majority_stops_for_good() {
     for is_leader in [false, true] {
-        let mut cluster = Cluster::new(31, 3);
+        let mut cluster = Cluster::with(31, 3, idle);
         cluster.miscounting.insert(2);
         cluster.start_all();
         let leader = cluster.leader();
@@ -38,7 +38,7 @@ fn a_node_with_another_state_than_the_majority_stops_for_good() {
 
 #[test]
 fn nodes_with_one_state_go_on() {
-    let (cluster, leader) = Cluster::three(32);
+    let (cluster, leader) = Cluster::started(32, 3, idle);
     let mut session = cluster.open(leader, 1);
     for _ in 0..30 {
         cluster.add(leader, &mut session, 1);

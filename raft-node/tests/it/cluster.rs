@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_node::command::{Record, SESSIONS_MAX};
+use raft_node::config::Timers;
 use raft_node::disk::Disk;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::machine::{ApplyContext, Rows, StateMachine};
@@ -20,7 +21,7 @@ use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::driver::names;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
-use rpc_core::sim::World;
+use rpc_core::sim::{World, sweep};
 
 use crate::counter::{Counter, add, number};
 
@@ -485,6 +486,12 @@ impl Cluster {
             other => panic!("not settled: {other:?}"),
         }
     }
+}
+
+/// Configures a node for a test that mostly waits. Heartbeats would take most of its CPU time, so Raft's timers are
+/// longer, except in the full sweep.
+pub(crate) fn idle(config: &mut NodeConfig) {
+    config.timers = sweep::pick(Timers::for_round_trip(Duration::from_millis(1_500)), Timers::default());
 }
 
 /// Session with the last used sequence.

@@ -4,6 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_node::{ChangeError, MemberChange};
+use rpc_core::sim::sweep;
 
 use crate::cluster::{Cluster, PATIENCE, Session};
 
@@ -95,6 +96,7 @@ fn a_member_is_taken_in_although_the_log_outgrows_its_limit_while_a_snapshot_is_
     while answer.get().is_none() {
         write(&cluster, leader, &mut session, 1);
         writes += 1;
+        cluster.pass(Duration::from_millis(sweep::pick(10, 0)));
     }
     assert!(answer.get().is_some_and(Result::is_ok), "{answer:?}");
     assert!(writes > 200, "the log kept all {writes} writes anyway");

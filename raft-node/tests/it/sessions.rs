@@ -8,7 +8,7 @@ use raft_node::status::{SessionTable, SessionsEnded};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, value};
+use crate::cluster::{Cluster, PATIENCE, idle, value};
 
 fn settled(outcome: WriteOutcome) -> Record {
     match outcome {
@@ -164,7 +164,7 @@ fn limits_refuse_before_proposing() {
 
 #[test]
 fn unused_sessions_expire_by_log_time_on_all_nodes() {
-    let (cluster, leader) = Cluster::three(62);
+    let (cluster, leader) = Cluster::started(62, 3, idle);
     let (used, unused) = (cluster.open(leader, 7).id, cluster.open(leader, 8).id);
     for _ in 0..2 {
         // Slightly more than half a session lifetime of 24 hours, by the wall clocks that leaders write into
@@ -190,7 +190,7 @@ fn a_node_outside_any_cluster_refuses() {
 
 /// Creates three nodes with space for `sessions_max` sessions. Also returns the leader.
 fn with_room(seed: u64, sessions_max: usize) -> (Cluster, u64) {
-    let mut cluster = Cluster::new(seed, 3);
+    let mut cluster = Cluster::with(seed, 3, idle);
     cluster.sessions_max = sessions_max;
     cluster.start_all();
     let leader = cluster.leader();

@@ -86,6 +86,7 @@ fn the_table_of_features_names_tests_that_exist() {
     let page = std::fs::read_to_string(root.join("rpc-core/tests/features.md")).unwrap();
     let crates = ["rpc-core", "raft-node", "kv-client", "kv-server", "jepsen-tests"];
     let sources: Vec<_> = crates.iter().flat_map(|name| sources(&root.join(name))).collect();
+    let names: Vec<_> = sources.iter().map(|(path, text)| names_in(path, text)).collect();
     let exists = |link: &str| {
         if !link.contains("::") {
             // A command of this workspace, or a file by its path from a crate or from the root. A folder has too
@@ -95,16 +96,10 @@ fn the_table_of_features_names_tests_that_exist() {
                 || root.join(link).is_file()
                 || crates.iter().any(|name| root.join(name).join(link).is_file());
         }
-        sources.iter().any(|(path, text)| {
-            link.split("::").all(|segment| {
-                path.with_extension("").iter().any(|part| part == segment)
-                    || [format!("fn {segment}("), format!("mod {segment} {{"), format!("mod {segment};")]
-                        .iter()
-                        .any(|line| text.contains(line))
-                    // The scenarios of endpoints run in two modes.
-                    || (segment == "sealed" && link.starts_with("endpoint::"))
-            })
-        })
+        // The scenarios of endpoints run in two modes.
+        let is_mode = |segment: &str| segment == "sealed" && link.starts_with("endpoint::");
+        let segments: Vec<&str> = link.split("::").filter(|segment| !is_mode(segment)).collect();
+        names.iter().any(|names| segments.iter().all(|segment| names.contains(segment)))
     };
     let mut links = 0;
     let mut missing = Vec::new();
@@ -119,4 +114,11 @@ fn the_table_of_features_names_tests_that_exist() {
     }
     assert!(links > 100, "{links} links");
     assert!(missing.is_empty(), "{missing:#?}");
+}
+
+/// Returns the parts of a file's path, and the functions and modules that it declares.
+fn names_in<'a>(path: &'a Path, text: &'a str) -> BTreeSet<&'a str> {
+    let parts = path.to_str().unwrap().trim_end_matches(".rs").split('/');
+    let after_keywords = ["fn ", "mod "].into_iter().flat_map(|keyword| text.split(keyword).skip(1));
+    parts.chain(after_keywords.filter_map(|rest| rest.split(['(', ' ', ';']).next())).collect()
 }

@@ -36,7 +36,7 @@ fn a_refund_does_not_wait_for_a_silent_carrier_but_the_car_does() {
     simulate(400, async |sim, [client]| {
         let flows = sim.serve_parcels(&client);
         flows.start(TRIP, "t1", 0).await.unwrap();
-        sim.clock.sleep(Duration::from_secs(3_600)).await;
+        sim.clock.sleep(Duration::from_secs(sweep::pick(900, 3_600))).await;
         assert_eq!(sim.names(), ["pay", "rent", "refund"]);
         assert_eq!(sim.state(&flows, "t1").await.state, FlowState::Undoing);
         sim.is_up.store(true, Relaxed);

@@ -156,15 +156,16 @@ fn twenty_nodes_learn_all_from_one_address_within_ten_rounds_at_10_percent_loss(
 #[test]
 fn a_set_at_rest_sends_digests_and_the_entries_that_were_written_anew() {
     let mut mesh = Mesh::new(7, 0);
-    mesh.grow(10);
+    let count = sweep::pick(5, 10);
+    mesh.grow(count);
     mesh.sleep(2 * MINUTE);
     let sent =
         |mesh: &Mesh| mesh.nodes.values().map(|(_, gossip)| gossip.counters().entries_sent).sum::<u64>();
     let before = sent(&mesh);
     mesh.sleep(5 * MINUTE);
-    // Each of 10 nodes renews its entry every 30 s and sends it to 9 others. Some of them receive it twice at
-    // the same time.
-    let (written, sent) = (10 * 10 * 9, sent(&mesh) - before);
+    // Each node renews its entry every 30 s and sends it to the others. Some of them receive it twice at the
+    // same time.
+    let (written, sent) = (count * 10 * (count - 1), sent(&mesh) - before);
     assert!((written..written * 3 / 2).contains(&sent), "{sent} entries sent, {written} needed");
 }
 

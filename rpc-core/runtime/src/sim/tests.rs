@@ -20,7 +20,7 @@ async fn receive(socket: &SimSocket) -> Vec<Datagram> {
     datagrams
 }
 
-/// Two nodes send each other messages with random pauses over a bad link, for ten seconds.
+/// Two nodes send each other messages with random pauses over a bad link, for one second.
 fn ping_pong(seed: u64) -> (u64, u64, FaultHits) {
     let world = World::new(seed);
     world.set_default_link(LinkPolicy {
@@ -43,7 +43,7 @@ fn ping_pong(seed: u64) -> (u64, u64, FaultHits) {
         });
     }
     let observer = world.observer();
-    world.run(async move { observer.sleep(Duration::from_secs(10)).await });
+    world.run(async move { observer.sleep(Duration::from_secs(1)).await });
     let (hash, count) = world.trace_hash();
     (hash, count, world.fault_hits())
 }

@@ -2,6 +2,7 @@
 
 use kv_client::api::{Attach, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use super::versioned::Versioned;
 use super::*;
@@ -78,7 +79,8 @@ fn leases_and_keys_agree_after_random_transactions() {
     let mut random = SeededRandom::new(20_261_220);
     let mut rows = Versioned::new();
     let (mut performed, mut refused) = (0, 0);
-    for _ in 0..3_000 {
+    let rounds = sweep::pick(1_000, 3_000);
+    for _ in 0..rounds {
         let leases = lease::list(&rows, 0, usize::MAX).unwrap();
         let mut lease = || match random.below(leases.len() as u64 + 1) as usize {
             0 => 1 << 40,
@@ -109,7 +111,7 @@ fn leases_and_keys_agree_after_random_transactions() {
         }
         check(&rows);
     }
-    assert!(performed > 500 && refused > 500, "{performed} performed, {refused} refused");
+    assert!(performed > rounds / 6 && refused > rounds / 6, "{performed} performed, {refused} refused");
 }
 
 #[test]

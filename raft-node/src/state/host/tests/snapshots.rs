@@ -519,7 +519,7 @@ fn the_state_is_durable_before_its_snapshot() {
 #[test]
 fn crashes_of_the_simulated_disk_never_lose_a_round_boundary() {
     let mut hit = BTreeMap::new();
-    for seed in 0..40 {
+    for seed in 0..sweep::pick(16, 40) {
         let world = World::new(seed);
         let disk = SimDisk::new(world.fork_random(), SimDiskOptions::default());
         let mut sights: BTreeMap<Option<u64>, u128> = BTreeMap::new();

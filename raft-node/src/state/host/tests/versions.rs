@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use openraft::storage::RaftStateMachine;
 use rpc_core::random::SeededRandom;
+use rpc_core::sim::sweep;
 
 use super::super::{Export, MemoryLimits};
 use super::*;
@@ -357,7 +358,7 @@ fn every_kept_state_equals_the_past() {
         HistoryLimits { size_max: 0, age_ms_max: 0 },
     ];
     for (seed, limits) in (1..).zip(limits) {
-        let (entries, model) = random_writes(seed, 5, 300);
+        let (entries, model) = random_writes(seed, 5, sweep::pick(150, 300));
         let (one, other) = (TestDisk::default(), TestDisk::default());
         let (host_one, host_other) = (host(&one, limits), host(&other, limits));
         host_one.run(entries.clone(), 1);
