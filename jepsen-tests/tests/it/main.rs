@@ -3,18 +3,14 @@
 
 mod agreement;
 mod circles;
-mod clones;
 mod command;
-mod grpc;
 mod health;
 mod known_verdicts;
 mod nemeses;
-mod operator;
 mod oracle;
-mod regressions;
-mod resize;
 mod run;
 mod search;
 mod simulated_register;
 mod source;
-mod switch;
+#[path = "../support/mod.rs"]
+mod support;

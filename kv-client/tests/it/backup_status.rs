@@ -7,7 +7,7 @@ use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 use serde_json::json;
 
-use crate::command::Real;
+use crate::support::command::Real;
 
 #[derive(Default)]
 struct Backups(Mutex<Option<BackupStatus>>);

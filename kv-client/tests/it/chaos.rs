@@ -8,7 +8,7 @@ use kv_client::{Outcome, Token};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::played::{Manner, Table, cluster};
+use crate::support::played::{Manner, Table, cluster};
 
 /// Half of all requests are refused, lost before or after they are performed, or performed late. A tenth of
 /// the datagrams is lost. Afterwards, committed must mean performed once, and not committed must mean never

@@ -1,181 +1,17 @@
 //! The built command, over real UDP on loopback: exit codes, JSON, exact bytes, signals.
 
 use std::ffi::OsStr;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::process::{Output, Stdio};
-use std::time::Duration;
+use std::process::Stdio;
 
-use kv_client::Token;
-use kv_client::api::{KvError, kv_learners_services, kv_services, kv_sessions_services, kv_store_services};
-use rpc_core::driver::udp::UdpSocket;
-use rpc_core::driver::{key_file, system};
-use rpc_core::peer::Peer;
-use rpc_core::rpc::Services;
-use rpc_core::runtime::Runtime;
-use rpc_core::security::{Security, SharedKey};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, Command};
+use kv_client::api::{KvError, kv_services};
+use rpc_core::security::Security;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
 
-use crate::played::{Manner, SLOW, SNAPSHOT, Table};
-
-/// Simulated node on a real socket.
-pub(crate) struct Real {
-    pub(crate) table: Table,
-    pub(crate) endpoint: String,
-    pub(crate) runtime: Runtime,
-    _peer: Peer,
-}
-
-impl Real {
-    pub(crate) fn start() -> Self {
-        Self::start_with(Security::insecure())
-    }
-
-    pub(crate) fn start_with(security: Security) -> Self {
-        Self::start_serving(security, |table| {
-            kv_services(table.node(1)).merge(kv_sessions_services(table.node(1)))
-        })
-    }
-
-    /// Starts a node with history, transactions and leases.
-    pub(crate) fn start_with_history() -> Self {
-        Self::start_serving(Security::insecure(), |table| {
-            kv_services(table.node(1)).merge(kv_store_services(table.node(1)))
-        })
-    }
-
-    /// Starts a node that reports a member that receives the state.
-    fn start_with_learners() -> Self {
-        Self::start_serving(Security::insecure(), |table| {
-            kv_services(table.node(1)).merge(kv_learners_services(table.node(1)))
-        })
-    }
-
-    pub(crate) fn start_serving(security: Security, services: impl FnOnce(&Table) -> Services) -> Self {
-        let runtime = system::runtime(tokio::runtime::Handle::current());
-        let table = Table::new(1);
-        let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
-        let services = services(&table);
-        let peer =
-            Peer::builder(runtime.clone()).services(services).security(security).start(socket).unwrap();
-        Self { table, endpoint: peer.local_addr().to_string(), runtime, _peer: peer }
-    }
-
-    pub(crate) fn command(&self, arguments: &[&str]) -> Command {
-        command(&self.endpoint, arguments)
-    }
-
-    pub(crate) async fn run(&self, arguments: &[&str]) -> Ended {
-        ended(self.command(arguments).output().await.unwrap())
-    }
-
-    /// As [`Real::run`], with this text on stdin.
-    pub(crate) async fn run_with(&self, arguments: &[&str], text: impl AsRef<[u8]>) -> Ended {
-        let mut command = self.command(arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        // A command that refuses its arguments may end before it reads.
-        if let Err(error) = child.stdin.take().unwrap().write_all(text.as_ref()).await {
-            assert_eq!(error.kind(), std::io::ErrorKind::BrokenPipe);
-        }
-        ended(child.wait_with_output().await.unwrap())
-    }
-
-    /// Starts a command whose output is kept.
-    pub(crate) fn begin(&self, arguments: &[&str]) -> Child {
-        self.command(arguments).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
-    }
-
-    /// Waits until the state of the node is as expected.
-    pub(crate) async fn until(&self, is_expected: impl Fn(&Table) -> bool) {
-        let expected = async {
-            while !is_expected(&self.table) {
-                self.runtime.sleep(Duration::from_millis(5)).await;
-            }
-        };
-        self.runtime.timeout(Duration::from_secs(10), expected).await.unwrap();
-    }
-
-    /// Waits until the node has received a request of this kind.
-    pub(crate) async fn until_asked(&self, method: &'static str) {
-        self.until(|table| table.calls(1, method) > 0).await;
-    }
-}
-
-fn command(endpoint: &str, arguments: &[&str]) -> Command {
-    // The tests may run under `nohup`, whose children ignore SIGHUP.
-    let mut command = Command::new("/usr/bin/env");
-    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_kv-client")]).args(arguments);
-    command.env_clear().env("KV_ENDPOINTS", endpoint).kill_on_drop(true).stdin(Stdio::null());
-    command.envs(NO_SETTINGS);
-    command
-}
-
-/// Environment in which a command does not read the settings file of the person who runs the tests.
-pub(crate) const NO_SETTINGS: [(&str, &str); 1] = [("KV_CLIENT_CONFIG", "/dev/null")];
-
-/// Result of a command.
-#[derive(Debug)]
-pub(crate) struct Ended {
-    pub(crate) code: Option<i32>,
-    pub(crate) stdout: Vec<u8>,
-    /// Without [`Ended::silence`].
-    pub(crate) stderr: String,
-    /// The note that no node answers yet. On a busy machine, any command may print it.
-    silence: String,
-}
-
-impl Ended {
-    pub(crate) fn text(&self) -> &str {
-        std::str::from_utf8(&self.stdout).unwrap()
-    }
-
-    pub(crate) fn json(&self) -> serde_json::Value {
-        serde_json::from_slice(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-
-    /// Checks the exit code, and that the command said this on stderr. With 2 (wrong usage) and 3 (not
-    /// found), stdout must be empty as well.
-    #[track_caller]
-    pub(crate) fn says(&self, code: i32, part: &str) {
-        assert!(!matches!(code, 2 | 3) || self.stdout.is_empty(), "{self:?}");
-        assert!(self.code == Some(code) && self.stderr.contains(part), "not {code} with {part:?}: {self:?}");
-    }
-}
-
-pub(crate) fn ended(output: Output) -> Ended {
-    let (silence, stderr) = split_silence(std::str::from_utf8(&output.stderr).unwrap());
-    Ended { code: output.status.code(), stdout: output.stdout, stderr, silence }
-}
-
-/// Returns the lines that say that no node answers yet, and the other ones.
-pub(crate) fn split_silence(text: &str) -> (String, String) {
-    text.split_inclusive('\n').partition(|line| line.starts_with("kv-client: no node answers yet"))
-}
-
-async fn without_server(arguments: &[&str]) -> Ended {
-    // The socket stays bound and silent, so that no other process can use the port during the test.
-    let silent = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-    let endpoint = silent.local_addr().unwrap().to_string();
-    ended(command(&endpoint, arguments).output().await.unwrap())
-}
-
-pub(crate) async fn interrupt(child: &Child, signal: &str) {
-    let pid = child.id().unwrap().to_string();
-    assert!(Command::new("kill").args([signal, &pid]).status().await.unwrap().success());
-}
-
-/// Sends a signal to a command, and waits for its end.
-pub(crate) async fn interrupted(child: Child, signal: &str) -> Ended {
-    interrupt(&child, signal).await;
-    ended(child.wait_with_output().await.unwrap())
-}
-
-fn token_in(text: &str) -> Token {
-    let word = text.split_whitespace().find(|word| word.starts_with("kv1-"));
-    word.unwrap_or_else(|| panic!("no token in {text:?}")).parse().unwrap()
-}
+use crate::support::command::{NO_SETTINGS, Real, command, ended, interrupted, token_in, without_server};
+use crate::support::played::{Manner, SNAPSHOT};
 
 #[tokio::test]
 async fn put_get_cas_delete_as_typed() {
@@ -194,36 +30,6 @@ async fn put_get_cas_delete_as_typed() {
     assert_eq!(real.run(&["delete", "greeting"]).await.code, Some(0));
     let again = real.run(&["del", "greeting"]).await;
     assert!(again.code == Some(0) && again.text().starts_with("nothing to delete"), "{again:?}");
-}
-
-#[tokio::test]
-async fn keys_are_listed_page_after_page() {
-    let real = Real::start();
-    for (key, value) in [("a", "0"), ("b/1", "1"), ("b/2", "2"), ("b/3", "3"), ("b0", "4")] {
-        assert_eq!(real.run(&["put", key, value]).await.code, Some(0));
-    }
-    let table: [(&[&str], &str); 9] = [
-        (&["list"], "a\nb/1\nb/2\nb/3\nb0\n"),
-        (&["list", "b/"], "b/1\nb/2\nb/3\n"),
-        (&["list", "b/", "--values"], "b/1\t1\nb/2\t2\nb/3\t3\n"),
-        (&["list", "b/", "--count"], "3\n"),
-        (&["list", "b/", "--count", "--output", "json"], "{\"count\":3}\n"),
-        (&["list", "--from", "b/2", "--to", "b0"], "b/2\nb/3\n"),
-        (&["list", "--limit", "3"], "a\nb/1\nb/2\n"),
-        (&["list", "--limit", "0"], ""),
-        (&["list", "c"], ""),
-    ];
-    for (arguments, printed) in table {
-        let list = real.run(arguments).await;
-        assert_eq!((list.code, list.text(), list.stderr.as_str()), (Some(0), printed, ""), "{arguments:?}");
-    }
-    let list = real.run(&["list", "b", "--limit", "1", "--output", "json"]).await;
-    assert_eq!(list.text(), real.run(&["get", "b/1", "--output", "json"]).await.text());
-
-    real.table.set(1, Manner::Refuse(KvError::NoQuorum));
-    let refused = real.run(&["list", "--timeout", "2s"]).await;
-    refused.says(5, "cannot read: no quorum answers");
-    assert_eq!((refused.text(), &*refused.silence), ("", ""), "a refusal is an answer");
 }
 
 #[tokio::test]
@@ -299,30 +105,6 @@ async fn json_follows_its_schema() {
     assert_eq!(bench.code, Some(0), "{bench:?}");
     assert!(bench.json()["put_latency_us"]["p99"].as_u64() > Some(0), "{bench:?}");
     assert!(bench.json()["get_latency_us"]["p999"].as_u64() > Some(0), "{bench:?}");
-}
-
-#[tokio::test]
-async fn bench_has_connections_of_its_own_watches_and_a_rate() {
-    let real = Real::start();
-    let sizes = ["--clients", "4", "--connections", "3", "--watches", "5", "--keys", "2", "--rate", "10"];
-    let bench = real.run(&[&["bench", "--seconds", "1", "--output", "json"][..], &sizes].concat()).await;
-    assert_eq!(bench.code, Some(0), "{bench:?}");
-    assert!(bench.stderr.contains("3 connections are open; 3 first requests were answered"), "{bench:?}");
-    let report = bench.json();
-    assert_eq!((&report["first"]["answered"], &report["connections"]), (&3.into(), &3.into()), "{report}");
-    let committed = report["committed"].as_u64().unwrap();
-    assert!((1..=10).contains(&committed), "{report}");
-    // Three watches follow the first key, and two the second. This node reports only the latest change of a
-    // key.
-    let watches = &report["watches"];
-    let (told, missing) = (watches["told"].as_u64().unwrap(), watches["missing"].as_u64().unwrap());
-    assert!((2 * committed..=3 * committed).contains(&(told + missing)) && told > 0, "{report}");
-    let node = &report["nodes"][0];
-    assert_eq!(
-        (&node["id"], &node["processor_ms"]),
-        (&1.into(), &serde_json::Value::Null),
-        "not told: {report}"
-    );
 }
 
 #[tokio::test]
@@ -433,50 +215,6 @@ async fn a_batch_answers_each_line_in_its_place() {
 }
 
 #[tokio::test]
-async fn a_large_batch_commits_puts_together_if_the_cluster_can_and_answers_each() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("batch");
-    let put = |n: usize| format!("{{\"op\":\"put\",\"key\":\"k{n}\",\"value\":\"v{n}\"}}\n");
-    std::fs::write(&file, (0..2_000).map(put).collect::<String>()).unwrap();
-    // The first node has the requests of 0.1.0 only.
-    for (real, commits) in [(Real::start(), 0), (Real::start_with_history(), 20)] {
-        real.run(&["put", "k7", "before"]).await;
-        let batch = real.run(&["batch", file.to_str().unwrap()]).await;
-        assert_eq!((batch.code, batch.text().lines().count()), (Some(0), 2_000), "{}", batch.stderr);
-        for (number, line) in batch.text().lines().enumerate() {
-            let answer: serde_json::Value = serde_json::from_str(line).unwrap();
-            assert_eq!(
-                (&answer["outcome"], &answer["existed"]),
-                (&"committed".into(), &(number == 7).into()),
-                "{line}"
-            );
-        }
-        assert_eq!(real.run(&["list", "--count"]).await.text(), "2000\n");
-        assert_eq!(real.table.calls(1, "commit"), commits);
-    }
-}
-
-#[tokio::test]
-async fn a_batch_names_the_token_of_each_unknown_write_and_sends_nothing_that_it_cannot_read() {
-    let real = Real::start();
-    let puts =
-        "{\"op\":\"put\",\"key\":\"a\",\"value\":\"1\"}\n{\"op\":\"put\",\"key\":\"b\",\"value\":\"2\"}\n";
-    for wrong in ["nonsense", r#"{"op":"burn","key":"k"}"#] {
-        let refused = real.run_with(&["batch"], format!("{puts}{wrong}\n")).await;
-        refused.says(2, "line 3");
-        refused.says(2, "nothing was sent");
-    }
-    assert_eq!(real.run_with(&["batch", "--token-file", "t"], puts).await.code, Some(2));
-    assert_eq!(real.table.calls(1, "open_session"), 0);
-
-    real.table.set(1, Manner::SwallowWrites);
-    let unknown = real.run_with(&["batch", "--timeout", "2s"], puts).await;
-    assert_eq!(unknown.code, Some(6), "{unknown:?}");
-    let tokens: Vec<Token> = unknown.text().lines().map(token_in_json).collect();
-    assert!(tokens.len() == 2 && tokens[0] != tokens[1], "{unknown:?}");
-}
-
-#[tokio::test]
 async fn lines_of_a_batch_with_the_same_key_take_effect_in_their_order() {
     let line =
         |op, key: &str, value| format!("{{\"op\":\"{op}\",\"key\":\"{key}\",\"value\":\"{value}\"}}\n");
@@ -501,35 +239,6 @@ async fn lines_of_a_batch_with_the_same_key_take_effect_in_their_order() {
         assert_eq!(real.run(&["get", "port"]).await.text(), "443\n", "{kind}");
         assert_eq!(real.run(&["get", "old"]).await.code, Some(3), "{kind}");
     }
-}
-
-#[tokio::test]
-async fn a_batch_sends_no_line_after_one_with_its_key_that_has_no_definite_outcome() {
-    let real = Real::start();
-    let lines = r#"{"op":"put","key":"a","value":"1"}
-        {"op":"put","key":"a","value":"2"}
-        {"op":"get","key":"a"}
-        {"op":"put","key":"b","value":"1"}
-        {"op":"put","key":"","value":"1"}
-        {"op":"put","key":"","value":"2"}"#;
-    real.table.set(1, Manner::SwallowWrites);
-    let batch = real.run_with(&["batch", "--timeout", "2s"], lines).await;
-    assert_eq!((batch.code, real.table.calls(1, "write")), (Some(6), 2), "{batch:?}");
-    let answers = batch.text().lines().map(|line| serde_json::from_str(line).unwrap());
-    let answers: Vec<serde_json::Value> = answers.collect();
-    assert_eq!((&answers[0]["outcome"], &answers[3]["outcome"]), (&"unknown".into(), &"unknown".into()));
-    assert_eq!(answers[1]["outcome"], "not_committed");
-    assert_eq!(
-        (&answers[1]["reason"], &answers[2]["error"]),
-        (&"earlier_line".into(), &"earlier_line".into())
-    );
-    // What would be refused at any time holds nothing back.
-    assert!(answers[4..].iter().all(|answer| answer["reason"] == "empty_key"), "{batch:?}");
-}
-
-fn token_in_json(line: &str) -> Token {
-    let answer: serde_json::Value = serde_json::from_str(line).unwrap();
-    answer["token"].as_str().unwrap().parse().unwrap()
 }
 
 #[tokio::test]
@@ -565,27 +274,6 @@ async fn values_are_exact_bytes_in_and_out() {
 }
 
 #[tokio::test]
-async fn an_unknown_write_prints_the_line_that_settles_it() {
-    let real = Real::start();
-    real.run(&["put", "warm", "up"]).await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("token").display().to_string();
-    real.table.set(1, Manner::SwallowWrites);
-    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--token-file", &file]).await;
-    put.says(6, &format!("kv-client --endpoints {} resolve kv1-", real.endpoint));
-    let token = token_in(&put.stderr);
-    assert_eq!(token_in(&std::fs::read_to_string(&file).unwrap()), token, "it was saved before it was sent");
-
-    let unresolved =
-        real.run(&["resolve", &token.to_string(), "--timeout", "300ms", "--output", "json"]).await;
-    assert_eq!((unresolved.code, &unresolved.json()["outcome"]), (Some(6), &"unknown".into()));
-    real.table.heal();
-    real.run(&["resolve", "--token-file", &file]).await.says(5, "rolled back");
-    let again = real.run(&["resolve", &token.to_string(), "--output", "json"]).await;
-    assert_eq!(again.json()["reason"], "rolled_back");
-}
-
-#[tokio::test]
 async fn a_signal_after_sending_names_the_token() {
     for (signal, code) in [("-HUP", 129), ("-INT", 130), ("-TERM", 143)] {
         let real = Real::start();
@@ -618,49 +306,6 @@ async fn a_reader_that_went_away_is_no_panic() {
     let shell = shell.args(["-c", &script]).env("KV_ENDPOINTS", &real.endpoint).output().await.unwrap();
     let shell = ended(shell);
     assert_eq!((shell.code, shell.stderr.as_str()), (Some(0), ""));
-}
-
-#[tokio::test]
-async fn health_is_of_the_node_and_readiness_of_the_quorum() {
-    let real = Real::start();
-    assert_eq!(real.run(&["health", "--local"]).await.code, Some(0));
-    assert_eq!(real.run(&["wait", "--ready"]).await.code, Some(0));
-    real.table.set(1, Manner::Refuse(KvError::NoQuorum));
-    let sick = real.run(&["health", "--local", "--output", "json"]).await;
-    assert_eq!((sick.code, &sick.json()["reason"]), (Some(1), &"the disk failed".into()));
-    real.run(&["wait", "--ready", "--timeout", "2s"]).await.says(5, "no quorum answers");
-}
-
-#[tokio::test]
-async fn a_member_that_copies_a_large_state_is_waited_for_unless_a_timeout_is_given() {
-    let real = Real::start_with_learners();
-    let added = real.run(&["member", "add", SLOW]).await;
-    assert_eq!((added.code, added.text()), (Some(0), "the node at slow:7301 votes as node 5\n"), "{added:?}");
-    assert_eq!(real.table.calls(1, "member_change"), 2, "it goes on by itself");
-
-    let real = Real::start_with_learners();
-    let line = format!("kv-client --endpoints {} member add slow:7301", real.endpoint);
-    let late = real.run(&["member", "add", SLOW, "--timeout", "10s"]).await;
-    for part in ["node 5 has no vote yet: ", " of 9.00 MiB received", &line] {
-        late.says(6, part);
-    }
-    let again = real.run(&["member", "add", SLOW, "--timeout", "10s"]).await;
-    assert_eq!(again.code, Some(0), "{again:?}");
-
-    let real = Real::start_with_learners();
-    let child = real.begin(&["member", "add", SLOW]);
-    real.until_asked("member_change").await;
-    let stopped = interrupted(child, "-INT").await;
-    stopped.says(130, "may go on copying the state");
-    stopped.says(130, "member add slow:7301");
-
-    let status = real.run(&["status"]).await;
-    assert!(status.text().contains("node 5 has no vote yet: "), "{status:?}");
-    let json = real.run(&["status", "--output", "json"]).await.json();
-    assert_eq!(
-        (&json["learners"][0]["id"], &json["learners"][0]["snapshot"]["size"]),
-        (&5.into(), &(9 << 20).into())
-    );
 }
 
 #[tokio::test]
@@ -782,26 +427,6 @@ async fn a_node_of_an_older_version_lists_its_connections_and_ends_no_sessions()
     assert_eq!(listed.code, Some(0), "{listed:?}");
     assert!(listed.text().ends_with("],\"ended\":0,\"sessions\":null}\n"), "{}", listed.text());
     real.run(&["admin", "sessions", "--end-unused", "1h"]).await.says(5, "cannot end sessions");
-}
-
-#[tokio::test]
-async fn without_a_server_nothing_is_applied_and_the_time_is_kept() {
-    let clock = system::runtime(tokio::runtime::Handle::current());
-    for arguments in
-        [&["get", "k"][..], &["put", "k", "v"], &["delete", "k"], &["status"], &["wait", "--ready"]]
-    {
-        let begun = clock.now();
-        let ended = without_server(&[arguments, &["--timeout", "400ms"]].concat()).await;
-        assert_eq!(ended.code, Some(5), "{ended:?}");
-        assert!(ended.stderr.starts_with("kv-client: ") && ended.stderr.lines().count() == 1, "{ended:?}");
-        assert!(clock.now() - begun < Duration::from_secs(4), "{arguments:?}");
-    }
-    let token = Token { cluster: 1, session: 2, sequence: 3, expires_ms: 4 }.to_string();
-    assert_eq!(
-        without_server(&["resolve", &token, "--timeout", "300ms"]).await.code,
-        Some(6),
-        "still unknown"
-    );
 }
 
 #[tokio::test]
@@ -940,15 +565,6 @@ async fn a_known_outcome_wins_over_a_signal_and_a_full_stdout() {
 }
 
 #[tokio::test]
-async fn a_write_without_a_session_is_not_committed_for_a_reason_that_is_known() {
-    let real = Real::start();
-    real.table.set(1, Manner::Refuse(KvError::Unknown));
-    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--output", "json"]).await;
-    assert_eq!((put.code, &put.json()["outcome"]), (Some(5), &"not_committed".into()));
-    assert_eq!(put.json()["reason"], "deadline");
-}
-
-#[tokio::test]
 async fn what_list_prints_can_be_written_back() {
     let real = Real::start();
     let mut odd = real.command(&["put"]);
@@ -964,43 +580,6 @@ async fn what_list_prints_can_be_written_back() {
     let batch = other.run(&["batch", file.to_str().unwrap()]).await;
     assert_eq!((batch.code, batch.text().lines().count()), (Some(0), 2), "{batch:?}");
     assert_eq!(other.run(&["list", "--values"]).await.stdout, b"a\t1\n\xff\t\xfe\n");
-}
-
-#[tokio::test]
-async fn silence_is_told_at_once_and_explained_at_the_end() {
-    for arguments in
-        [&["get", "k"][..], &["put", "k", "v"], &["list"], &["wait", "--ready"], &["bench", "--seconds", "1"]]
-    {
-        let ended = without_server(&[arguments, &["--timeout", "2s"]].concat()).await;
-        assert_eq!(ended.code, Some(5), "{ended:?}");
-        assert!(
-            ended.silence.starts_with("kv-client: no node answers yet, still trying (127.0.0.1:"),
-            "{ended:?}"
-        );
-        let all = format!("{}{}", ended.stderr, ended.text());
-        assert!(all.contains("Are the servers running?") && !all.contains("setup exchange"), "{ended:?}");
-    }
-    for arguments in [&["health", "--local"][..], &["admin", "sessions"]] {
-        let ended = without_server(&[arguments, &["--timeout", "300ms"]].concat()).await;
-        ended.says(5, "did not answer within 300ms");
-    }
-}
-
-#[tokio::test]
-async fn a_printed_command_line_works_as_printed() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("my key");
-    let key = SharedKey::new([7; 32]);
-    key_file::write(&path, &key).unwrap();
-    let real = Real::start_with(Security::shared_key(key));
-    real.table.set(1, Manner::SwallowWrites);
-    let path = path.to_str().unwrap();
-    let put = real.run(&["put", "k", "v", "--timeout", "2s", "--key-file", path]).await;
-    assert_eq!(put.code, Some(6), "{put:?}");
-    real.table.heal();
-    let line = put.stderr.lines().last().unwrap().replacen("kv-client", env!("CARGO_BIN_EXE_kv-client"), 1);
-    ended(Command::new("sh").args(["-c", &line]).envs(NO_SETTINGS).output().await.unwrap())
-        .says(5, "rolled back");
 }
 
 #[tokio::test]

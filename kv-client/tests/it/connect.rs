@@ -10,7 +10,7 @@ use rpc_core::driver::{key_file, system};
 use rpc_core::peer::Peer;
 use rpc_core::security::{Security, SharedKey};
 
-use crate::played::{Manner, Table};
+use crate::support::played::{Manner, Table};
 
 /// Longer than any step of these tests.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -10,7 +10,7 @@ use kv_client::flows::{Flow, FlowOutcome, Flows, Kind, Schedule, StepError};
 use rpc_core::driver::system;
 use serde_json::json;
 
-use crate::command::Real;
+use crate::support::command::Real;
 
 const TRIP: Kind<u32, u32, String> = Kind::new("trip/1");
 

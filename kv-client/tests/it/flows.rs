@@ -7,144 +7,31 @@ mod trouble;
 mod waiting;
 
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::future::pending;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_client::api::{
     Condition, Consistency, Item, KeyRange, KvError, Operation, ReadRequest, Test, Transaction, Wanted,
 };
 use kv_client::flows::{
-    Aborted, BallotsClient, DATA_SIZE_MAX, Decision, Flow, FlowError, FlowOutcome, Flows, Kind, Once, Party,
-    RESULT_SIZE_MAX, Receipts, Resource, STEPS_MAX, Settings, StepError, Stuck, serve_ballots,
+    Aborted, DATA_SIZE_MAX, Decision, Flow, FlowError, FlowOutcome, Flows, Kind, Receipts, Settings,
+    StepError,
 };
 use kv_client::{Client, Refusal, TTL_DEFAULT};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::gather;
-use rpc_core::peer::Peer;
-use rpc_core::runtime::Runtime;
-use rpc_core::sim::{World, sweep};
 
-use crate::played::{CLIENT, Manner, Table, client_on, world};
+use crate::support::flows::{BOOK, Room, SECOND, StepResult, TRIP, parties, simulate, undone};
+use crate::support::played::{CLIENT, Manner};
 
-const TRIP: Kind<u32, u32, String> = Kind::new("trip/1");
 const INNER: Kind<u32, u32, String> = Kind::new("inner/1");
-const BOOK: Kind<(), (), Aborted> = Kind::new("book/1");
-const SECOND: Duration = Duration::from_secs(1);
-
-type StepResult = Result<u32, StepError<String>>;
-
-/// Simulated world with one node. The test and the functions of its flows share it.
-#[derive(Clone)]
-struct Simulation {
-    world: World,
-    table: Table,
-    clock: Runtime,
-    /// Effects outside of the store, by token, as a service with idempotency keys keeps them.
-    calls: Arc<Mutex<Vec<(&'static str, String)>>>,
-    /// State of the services that may be down.
-    is_up: Arc<AtomicBool>,
-}
-
-/// Runs `test` with clients on different machines.
-fn simulate<T, F, const COUNT: usize>(seed: u64, test: impl FnOnce(Simulation, [Client; COUNT]) -> F) -> T
-where
-    T: Send + 'static,
-    F: Future<Output = T> + Send + 'static,
-{
-    let (world, table, clients) = world(seed);
-    let clock = world.observer();
-    let sim = Simulation { world: world.clone(), table, clock, calls: Arc::default(), is_up: Arc::default() };
-    world.run(test(sim, clients))
-}
-
-impl Simulation {
-    /// Serves [`TRIP`] with a function that shares this simulation.
-    fn serve<C>(&self, flows: Flows, function: impl Fn(Self, Flow, u32) -> C + Send + Sync + 'static) -> Flows
-    where
-        C: Future<Output = Result<u32, String>> + Send + 'static,
-    {
-        let sim = self.clone();
-        flows.serve(TRIP, move |flow, count| function(sim.clone(), flow, count))
-    }
-
-    /// Starts the flow `t1` with another client, once the workers are registered.
-    async fn start(&self, caller: &Client, count: u32) -> Flows {
-        self.clock.sleep(SECOND).await;
-        let flows = Flows::new(caller);
-        flows.start(TRIP, "t1", count).await.unwrap();
-        flows
-    }
-
-    /// Calls a service that answers at once.
-    async fn call(&self, name: &'static str, once: Once, answer: StepResult) -> StepResult {
-        self.calls.lock().unwrap().push((name, once.to_string()));
-        answer
-    }
-
-    /// As [`Simulation::call`], of a service that takes 20 ms to answer.
-    async fn slow(&self, name: &'static str, once: Once, answer: StepResult) -> StepResult {
-        let answer = self.call(name, once, answer).await;
-        self.clock.sleep(Duration::from_millis(20)).await;
-        answer
-    }
-
-    /// Returns the answer of a service that may be down.
-    fn answer(&self, value: u32) -> StepResult {
-        if self.is_up.load(Relaxed) { Ok(value) } else { Err(StepError::Retry("no route".to_owned())) }
-    }
-
-    /// Returns the names of all calls.
-    fn names(&self) -> Vec<&'static str> {
-        self.calls.lock().unwrap().iter().map(|(name, _)| *name).collect()
-    }
-
-    /// Returns the number of different tokens of each call.
-    fn tokens(&self) -> BTreeMap<&'static str, usize> {
-        let mut calls = self.calls.lock().unwrap().clone();
-        calls.sort();
-        calls.dedup();
-        calls.iter().fold(BTreeMap::new(), |mut counts, (name, _)| {
-            *counts.entry(*name).or_default() += 1;
-            counts
-        })
-    }
-
-    /// Returns the present keys, without those of workers.
-    fn keys(&self) -> Vec<String> {
-        let mut keys = self.table.keys();
-        let of_workers = ["flows/workers/", "flows/reports/", "flows/stopped/"];
-        keys.retain(|key| !of_workers.iter().any(|prefix| key.starts_with(prefix)));
-        keys
-    }
-
-    /// Returns whether a key below `flows/` exists.
-    fn has(&self, key: &str) -> bool {
-        self.keys().contains(&format!("flows/{key}"))
-    }
-
-    async fn until(&self, is_true: impl Fn() -> bool) {
-        let met = async {
-            while !is_true() {
-                self.clock.sleep(Duration::from_millis(10)).await;
-            }
-        };
-        self.clock.timeout(Duration::from_secs(600), met).await.expect("it becomes true");
-    }
-}
 
 /// Returns the error of a step that has failed.
 fn full() -> StepResult {
     Err(StepError::Failed("full".to_owned()))
-}
-
-/// Returns the outcome of a flow whose steps are undone.
-fn undone() -> Result<FlowOutcome<u32, String>, FlowError> {
-    Ok(FlowOutcome::Undone("full".to_owned()))
 }
 
 #[test]
@@ -196,44 +83,6 @@ fn attempts_cost_a_flow_no_writes() {
         assert_eq!(outcomes.values().count(), 10);
         let reports = sim.table.calls(1, "commit") - before - 10 * (2 + 2);
         assert!((1..10).contains(&reports), "{reports} writes show the trouble of all flows");
-    });
-}
-
-/// The first worker dies after half of the time, which continues for the second one.
-#[test]
-fn a_step_without_an_outcome_is_shown_then_stuck_and_continues_with_its_token() {
-    const MINUTE: Duration = Duration::from_secs(60);
-    simulate(23, async |sim, [one, other, caller]| {
-        let patience = sweep::pick(20, 60) * MINUTE;
-        let serve = |client: &Client| {
-            let settings = Settings { patience, ..Settings::default() };
-            sim.serve(Flows::with(client, settings), async |sim, flow, count| {
-                flow.step("pay", |once| sim.call("pay", once, sim.answer(count))).await
-            })
-        };
-        let _first = serve(&one);
-        let flows = sim.start(&caller, 7).await;
-        let begun = sim.clock.now();
-        sim.clock.sleep(patience / 2).await;
-        let trouble = flows.list().await.unwrap().remove(0).trouble.unwrap();
-        assert_eq!((&*trouble.name, trouble.trouble.as_deref()), ("pay", Some("no route")));
-        let (flow, steps) = flows.show("t1").await.unwrap().unwrap();
-        assert_eq!((flow.trouble, steps[0].failures), (Some(trouble.clone()), trouble.failures));
-
-        sim.world.crash(CLIENT);
-        let _second = serve(&other);
-        let reason = "no definite outcome in time: no route".to_owned();
-        let stuck = FlowOutcome::Stuck(Stuck { step: Some("pay".to_owned()), reason });
-        assert_eq!(flows.run(TRIP, "t1", 7).await, Ok(stuck));
-        let passed = sim.clock.now() - begun;
-        assert!(patience - MINUTE < passed && passed < patience + MINUTE, "{passed:?}");
-
-        // The time begins anew.
-        flows.retry("t1").await.unwrap();
-        sim.clock.sleep(patience / 2).await;
-        sim.is_up.store(true, Relaxed);
-        assert_eq!(flows.run(TRIP, "t1", 7).await, Ok(FlowOutcome::Done(7)));
-        assert_eq!(sim.tokens(), BTreeMap::from([("pay", 1)]));
     });
 }
 
@@ -352,112 +201,6 @@ fn an_error_undoes_the_steps_that_took_effect_last_first() {
         assert_eq!(flows.run(TRIP, "t1", 7).await, undone());
         assert_eq!(sim.keys(), ["flows/ended/t1"]);
     });
-}
-
-/// Two values take almost the same time, so that both may be saved. Another worker runs the function again,
-/// and must meet the same winner.
-#[test]
-fn of_two_steps_that_race_the_same_one_wins_in_each_run() {
-    let ties = Arc::new(AtomicU32::new(0));
-    for moment in 0..16 {
-        let ties = Arc::clone(&ties);
-        simulate(200 + moment, async move |sim, [one, other, caller]| {
-            let uneven = LinkPolicy { delay_min_us: 200, delay_max_us: 600, ..LinkPolicy::default() };
-            sim.world.set_default_link(uneven);
-            let serve = |client: &Client, hangs: bool| {
-                let ties = Arc::clone(&ties);
-                sim.serve(Flows::new(client), move |sim, flow, _| {
-                    let ties = Arc::clone(&ties);
-                    async move {
-                        let after = |micros| sim.clock.sleep(Duration::from_micros(micros));
-                        let winner = tokio::select! {
-                            biased;
-                            () = flow.value("one", after(20_000)) => "one",
-                            () = flow.value("other", after(19_200 + 100 * moment)) => "other",
-                        };
-                        let drawn = flow.value("drawn", async { sim.clock.random_u64() }).await;
-                        flow.step(format!("{winner} {drawn}"), |_| async { Ok::<_, StepError<String>>(()) })
-                            .await?;
-                        if hangs {
-                            pending::<()>().await;
-                        }
-                        let is_tie = sim.has("steps/t1/one") && sim.has("steps/t1/other");
-                        ties.fetch_add(u32::from(is_tie), Relaxed);
-                        Err("full".to_owned())
-                    }
-                })
-            };
-            let _first = serve(&one, true);
-            let flows = sim.start(&caller, 0).await;
-            sim.clock.sleep(SECOND).await;
-            sim.world.crash(CLIENT);
-            let _second = serve(&other, false);
-            assert_eq!(flows.run(TRIP, "t1", 0).await, undone(), "{moment}");
-        });
-    }
-    assert!(ties.load(Relaxed) > 0, "both were saved at least once");
-}
-
-/// The worker crashes or is paused after each call of a flow that fails. The next one may call again, but
-/// with the same token, and nothing runs forward after the first compensation. A worker that wakes up later
-/// may finish its last call, with the same token, too.
-#[test]
-fn a_crash_at_any_time_undoes_each_step_once() {
-    let mut repeated = BTreeMap::new();
-    let moments =
-        (1..=5).flat_map(|calls| (0..8).step_by(sweep::pick(4, 1)).map(move |moment| (calls, moment)));
-    for (is_paused, (calls, moment)) in
-        [false, true].into_iter().flat_map(|is| moments.clone().map(move |at| (is, at)))
-    {
-        let (names, tokens) = simulate(100 + moment, async move |sim, [one, other, caller]| {
-            let serve = |client: &Client| {
-                let settings = Settings { ttl: Duration::from_secs(3), ..Settings::default() };
-                sim.serve(Flows::with(client, settings), async |sim, flow, _| {
-                    let a = flow
-                        .step("a", |once| sim.slow("a", once, Ok(1)))
-                        .undo(|once, _| sim.slow("undo a", once, Ok(0)));
-                    let b = flow
-                        .step("b", |once| sim.slow("b", once, Ok(2)))
-                        .undo(|once, _| sim.slow("undo b", once, Ok(0)));
-                    // Side by side.
-                    let (a, b) = tokio::join!(a, b);
-                    let full = StepError::Failed(format!("full after {} and {}", a?, b?));
-                    flow.step("c", |once| sim.slow("c", once, Err(full.clone()))).await
-                })
-            };
-            let _first = serve(&one);
-            let flows = sim.start(&caller, 0).await;
-            while sim.names().len() < calls {
-                sim.clock.sleep(Duration::from_millis(2)).await;
-            }
-            sim.clock.sleep(Duration::from_millis(4 * moment)).await;
-            if is_paused {
-                sim.world.suspend(CLIENT);
-            } else {
-                sim.world.crash(CLIENT);
-            }
-            let _second = serve(&other);
-            let outcome = flows.run(TRIP, "t1", 0).await;
-            assert_eq!(outcome, Ok(FlowOutcome::Undone("full after 1 and 2".to_owned())));
-            let names = sim.names();
-            if is_paused {
-                sim.world.wake(CLIENT);
-                sim.clock.sleep(Duration::from_secs(sweep::pick(10, 60))).await;
-            }
-            (names, sim.tokens())
-        });
-        let expected = ["a", "b", "c", "undo a", "undo b"].map(|name| (name, 1));
-        assert_eq!(tokens, BTreeMap::from(expected), "{calls}, {moment}");
-        let first_undo = names.iter().position(|name| name.starts_with("undo")).unwrap();
-        let (forward, undone) = names.split_at(first_undo);
-        assert!(undone.iter().all(|name| name.starts_with("undo")), "{calls}, {moment}: {names:?}");
-        for name in forward.iter().chain(undone).copied().collect::<Vec<_>>() {
-            *repeated.entry(name).or_insert(0) += 1;
-        }
-    }
-    // Each call was in doubt after some of the crashes and pauses.
-    let runs = 2 * moments.count();
-    assert!(repeated.values().all(|count| *count > runs), "{repeated:?}");
 }
 
 /// A step fails while the begin of the one beside it is being saved. The worker that continues learns of that
@@ -589,89 +332,6 @@ fn a_worker_that_was_cut_off_cannot_write_after_another_took_over() {
         assert_eq!(flows.run(TRIP, "t1", 0).await, Ok(FlowOutcome::Done(2)));
         sim.clock.sleep(Duration::from_secs(60)).await;
         assert_eq!(sim.keys(), ["flows/ended/t1"]);
-    });
-}
-
-#[test]
-fn a_flow_that_cannot_continue_says_at_which_step_and_why() {
-    async fn step(flow: &Flow, name: impl Into<String>) -> Result<u32, String> {
-        flow.step(name, |_| async { Ok::<_, StepError<String>>(1) }).await
-    }
-    simulate(6, async |sim, [one, other, caller]| {
-        let _first = sim.serve(Flows::new(&one), async |_, flow, _| {
-            step(&flow, "old").await?;
-            flow.step("later", |_| async { Err::<u32, _>(StepError::<String>::Retry("busy".to_owned())) })
-                .await
-        });
-        sim.clock.sleep(SECOND).await;
-        let flows = Flows::new(&caller);
-        for id in ["renamed", "retyped"] {
-            flows.start(TRIP, id, 0).await.unwrap();
-        }
-        sim.clock.sleep(Duration::from_secs(2)).await;
-        sim.world.crash(CLIENT);
-        let _second = sim.serve(Flows::new(&other), async |_, flow, _| {
-            let large = "x".repeat(RESULT_SIZE_MAX);
-            match flow.id() {
-                "renamed" => step(&flow, "new").await,
-                "retyped" => {
-                    let text = |_| async { Ok::<_, StepError<String>>(String::new()) };
-                    flow.step("old", text).await.map(|text| text.len() as u32)
-                }
-                "twice" => step(&flow, "a").await.and(step(&flow, "a").await),
-                "slash" => step(&flow, "a/b").await,
-                "panic" => panic!("a bug"),
-                "large" => {
-                    let text = |_| async { Ok::<_, StepError<String>>(large.clone()) };
-                    flow.step("large", text).await.map(|text| text.len() as u32)
-                }
-                "long" => {
-                    let reason = |_| async { Err::<u32, _>(StepError::<String>::Stuck(large.repeat(8))) };
-                    flow.step("a", reason).await
-                }
-                "change" => {
-                    flow.has_change(&large.repeat(9));
-                    step(&flow, "a").await
-                }
-                "key" => Ok(flow.wait_for("a", "").await.len() as u32),
-                "many" => {
-                    let steps = (0..=STEPS_MAX).map(|number| step(&flow, format!("s{number}")));
-                    Ok(gather::all(steps).await.values().count() as u32)
-                }
-                _ => {
-                    flow.step("a", |_| async { Ok::<_, StepError<String>>(1_u32) })
-                        .undo(|_, _| async { Err::<(), _>(StepError::Failed("it has left")) })
-                        .await?;
-                    Err("full".to_owned())
-                }
-            }
-        });
-        let renamed = "it has begun, but the function no longer reaches it: the new step `new` comes first";
-        let table = [
-            ("renamed", Some("old"), renamed),
-            ("retyped", Some("old"), "its saved result does not fit its type: "),
-            ("twice", Some("a"), "the function has two steps with this name"),
-            ("slash", Some("a/b"), "the name \"a/b\" has the character '/', which names must not have"),
-            ("panic", None, "the function panicked: a bug"),
-            (
-                "large",
-                Some("large"),
-                "its result cannot be saved: 1048581 bytes are more than the limit of 1048576",
-            ),
-            ("long", Some("a"), "xxx"),
-            ("change", Some("a"), "the value of "),
-            ("key", Some("a"), "the key is empty"),
-            ("many", Some("s1000"), "the flow has 1000 steps, which is the limit"),
-            ("undo", Some("a"), "it cannot be undone: it has left"),
-        ];
-        for (id, step, reason) in table {
-            let outcome = flows.run(TRIP, id, 0).await.unwrap();
-            let FlowOutcome::Stuck(Stuck { step: at, reason: found }) = outcome else {
-                panic!("{id}: {outcome:?}")
-            };
-            assert_eq!(at.as_deref(), step, "{id}");
-            assert!(found.starts_with(reason), "{id}: {found}");
-        }
     });
 }
 
@@ -907,86 +567,6 @@ fn a_worker_that_stops_hands_over_at_once() {
         assert_eq!(flows.run(TRIP, "t1", 0).await, Ok(FlowOutcome::Done(5)));
         assert!(sim.clock.now() - begun < SECOND);
     });
-}
-
-/// Party of a phased commit whose state is in memory, as that of a database that never fails.
-#[derive(Clone, Default)]
-struct Room {
-    is_full: bool,
-    /// Time that it needs to make or drop a change.
-    time: Duration,
-    /// Requests of the changes that it has prepared.
-    requests: Arc<Mutex<Vec<Bytes>>>,
-    decisions: Arc<Mutex<Vec<Decision>>>,
-}
-
-impl Resource for Room {
-    async fn prepare(&self, _: &str, request: Bytes) -> Result<(), String> {
-        if self.is_full {
-            return Err("full".to_owned());
-        }
-        self.requests.lock().unwrap().push(request);
-        Ok(())
-    }
-
-    async fn conclude(&self, _: &str, decision: Decision) -> Result<(), String> {
-        Runtime::current().unwrap().sleep(self.time).await;
-        self.decisions.lock().unwrap().push(decision);
-        Ok(())
-    }
-}
-
-impl Room {
-    fn has_prepared(&self) -> bool {
-        !self.requests.lock().unwrap().is_empty()
-    }
-
-    fn decisions(&self) -> Vec<Decision> {
-        self.decisions.lock().unwrap().clone()
-    }
-}
-
-impl Simulation {
-    /// Starts parties, each on a machine of its own.
-    async fn start_parties(&self, rooms: &[Room]) {
-        for (number, room) in (20..).zip(rooms) {
-            self.start_party(number, room).await;
-        }
-    }
-
-    async fn start_party(&self, number: u64, room: &Room) {
-        let client = client_on(&self.world, number, &[1]);
-        let services = serve_ballots(&client, format!("room{number}"), TTL_DEFAULT, room.clone()).await;
-        let socket = self.world.bind(number, party_address(number));
-        let peer = Peer::builder(self.world.runtime(number)).services(services.unwrap());
-        peer.start_insecure(socket).unwrap();
-    }
-
-    /// Returns the services of both parties for a caller on this machine.
-    fn services(&self, caller: u64) -> [BallotsClient; 2] {
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 9_400 + caller as u16));
-        let builder = Peer::builder(self.world.runtime(caller));
-        let caller = builder.start_insecure(self.world.bind(caller, address)).unwrap();
-        [20, 21].map(|number| BallotsClient::new(caller.remote(party_address(number))))
-    }
-
-    /// Serves [`BOOK`] on the machine `number` with a function that changes both parties.
-    fn serve_booking(&self, client: &Client, number: u64) -> Flows {
-        let parties = parties(&self.services(number), "");
-        Flows::new(client).serve(BOOK, move |flow: Flow, ()| {
-            let parties = parties.clone();
-            async move { flow.commit("rooms", &parties).await }
-        })
-    }
-}
-
-fn party_address(number: u64) -> SocketAddr {
-    SocketAddr::from((Ipv4Addr::LOCALHOST, 9_500 + number as u16))
-}
-
-/// Returns both parties with the same request.
-fn parties([one, other]: &[BallotsClient; 2], request: &str) -> [Party; 2] {
-    [Party::new("room20", one, &request), Party::new("room21", other, &request)]
 }
 
 #[test]

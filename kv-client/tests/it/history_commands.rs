@@ -2,21 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::command::{Real, ended, interrupted};
-use crate::played::Manner;
+use crate::support::command::{Real, ended, interrupted};
+use crate::support::history_commands::{text_of, with_many_keys};
+use crate::support::played::Manner;
 
 /// Runs a command that must succeed, and returns its JSON.
 async fn json_of(real: &Real, arguments: &[&str]) -> Value {
     let ended = real.run(&[arguments, &["--output", "json"]].concat()).await;
     assert_eq!(ended.code, Some(0), "{arguments:?}: {ended:?}");
     ended.json()
-}
-
-/// Runs a command that must succeed, and returns what it prints.
-async fn text_of(real: &Real, arguments: &[&str]) -> String {
-    let ended = real.run(arguments).await;
-    assert_eq!((ended.code, &*ended.stderr), (Some(0), ""), "{arguments:?}: {ended:?}");
-    ended.text().to_owned()
 }
 
 #[tokio::test]
@@ -216,19 +210,6 @@ async fn a_key_with_a_time_to_live_ends_with_its_lease() {
     assert_eq!(json_of(&real, &["get", "a"]).await["lease"], Value::Null);
 }
 
-/// Starts a node with 4,100 keys below `k/`, which is more than its transactions change.
-fn with_many_keys() -> Real {
-    let real = Real::start_with_history();
-    let mut state = real.table.lock();
-    for number in 0..4_100 {
-        state.keyspace.set(number, format!("k/{number:04}").into(), Some("x".into()), None);
-    }
-    state.revision = 4_100;
-    state.keyspace.changed_max = Some(4_096);
-    drop(state);
-    real
-}
-
 #[tokio::test]
 async fn a_range_is_deleted_at_one_revision_if_the_cluster_can() {
     let real = with_many_keys();
@@ -304,48 +285,4 @@ async fn a_transaction_performs_one_of_two_branches() {
     let failed = r#"{"if":[{"key":"a","version":1}],"then":[{"delete":"a"}]}"#;
     let failed = real.run_with(&["txn", "--output", "json"], failed).await;
     assert_eq!((failed.code, &failed.json()["condition"]), (Some(4), &json!(1)));
-}
-
-/// One answer of the node has room for two keys.
-#[tokio::test]
-async fn a_transaction_prints_all_that_it_has_read() {
-    let real = with_many_keys();
-    for key in ["a1", "a2", "a3", "b"] {
-        text_of(&real, &["put", key, "x"]).await;
-    }
-    let read = r#"{"then":[{"get_prefix":"a"},{"get":"b"},{"get":"c"}]}"#;
-    let printed = real.run_with(&["txn", "-q"], read).await;
-    assert_eq!((printed.text(), &*printed.stderr), ("a1\tx\na2\tx\na3\tx\nb\tx\n", ""));
-
-    let many = real.run_with(&["txn", "-q"], r#"{"then":[{"get_prefix":"k/"}]}"#).await;
-    assert_eq!(many.text().lines().count(), 1_000);
-    assert!(many.stderr.contains("there are more keys"), "{many:?}");
-
-    // Without the rest, the beginning could be taken for all.
-    real.table.lock().keyspace.oldest = u64::MAX;
-    let results = real.run_with(&["txn", "--output", "json"], read).await.json()["results"].take();
-    let keys = |number: usize| &results[number]["keys"];
-    assert_eq!((keys(0), keys(1), keys(2)), (&Value::Null, &Value::Null, &json!([])));
-}
-
-#[tokio::test]
-async fn the_new_writes_have_tokens_too() {
-    let real = Real::start_with_history();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("token").display().to_string();
-    let saved = ["--token-file", &file];
-    assert_eq!(real.run(&[&["put", "a", "1", "--ttl", "30s"][..], &saved].concat()).await.code, Some(0));
-    assert_eq!(real.run(&[&["resolve"][..], &saved].concat()).await.code, Some(0));
-
-    real.table.set(1, Manner::SwallowWrites);
-    let unknown = real.run(&["delete", "--prefix", "a", "--timeout", "2s"]).await;
-    unknown.says(6, " resolve kv1-");
-    let put = ["put", "a", "2", "--keep-lease"];
-    real.run(&[&put[..], &saved, &["--timeout", "2s"]].concat()).await.says(6, " resolve kv1-");
-    let before = real.table.calls(1, "commit");
-    let child = real.begin(&put);
-    real.until(|table| table.calls(1, "commit") > before).await;
-    interrupted(child, "-INT").await.says(130, " resolve kv1-");
-    real.table.heal();
-    assert_eq!(real.run(&[&["resolve"][..], &saved].concat()).await.code, Some(5), "rolled back");
 }

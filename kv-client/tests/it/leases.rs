@@ -6,7 +6,7 @@ use kv_client::api::{Attach, Consistency, LeasesRequest, Operation, Transaction}
 use kv_client::{Client, KeptLease};
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::played::{CLIENT, Manner, Table, world};
+use crate::support::played::{CLIENT, Manner, Table, world};
 
 const TTL: Duration = Duration::from_secs(30);
 

@@ -1,25 +1,13 @@
 //! `lock` and `elect`, over real UDP on loopback.
 
 use std::process::Stdio;
-use std::time::Duration;
 
-use kv_client::api::KvError;
 use kv_client::calendar::rfc3339;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 
-use crate::command::{Real, ended, interrupt, interrupted};
-use crate::played::Manner;
-
-/// Starts a command and waits for its first line on stdout.
-pub(crate) async fn started(real: &Real, arguments: &[&str]) -> (Child, String) {
-    let mut child = real.begin(arguments);
-    let mut stdout = BufReader::new(child.stdout.take().unwrap());
-    let mut line = String::new();
-    stdout.read_line(&mut line).await.unwrap();
-    child.stdout = Some(stdout.into_inner());
-    (child, line.trim_end().to_owned())
-}
+use crate::support::command::{Real, ended, interrupt, interrupted};
+use crate::support::lock_commands::started;
 
 #[tokio::test]
 async fn a_command_runs_while_the_lock_is_held() {
@@ -51,27 +39,6 @@ EOF"#;
     missing.says(127, "cannot run `/does/not/exist`: No such file");
     let killed = real.run(&["lock", "jobs", "--", "sh", "-c", "kill -9 $$"]).await;
     assert_eq!(killed.code, Some(137), "{killed:?}");
-}
-
-#[tokio::test]
-async fn a_lock_waits_and_tells_for_which_process() {
-    let real = Real::start_with_history();
-    let (first, line) = started(&real, &["lock", "jobs"]).await;
-    assert!(line.starts_with("locked with the key jobs/"), "{line}");
-    let late = real.run(&["lock", "jobs", "--timeout", "3s"]).await;
-    assert_eq!(late.code, Some(4), "{late:?}");
-    let holder = format!("held by process {} on ", first.id().unwrap());
-    let [waiting, over] = late.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{late:?}") };
-    assert!(waiting.starts_with("kv-client: waiting for `jobs`, ") && waiting.contains(&holder), "{late:?}");
-    assert!(over.contains("`jobs` is not acquired within 3s: ") && over.contains(&holder), "{late:?}");
-    assert_eq!(real.table.keys().len(), 1);
-
-    let next = real.begin(&["lock", "jobs", "--", "true"]);
-    real.until(|table| table.keys().len() == 2).await;
-    let first = interrupted(first, "-INT").await;
-    assert_eq!((first.code, &*first.stderr), (Some(130), "kv-client: interrupted\n"));
-    assert_eq!(next.wait_with_output().await.unwrap().status.code(), Some(0));
-    assert_eq!(real.table.keys(), [""; 0]);
 }
 
 #[tokio::test]
@@ -147,17 +114,6 @@ async fn a_job_that_has_waited_into_a_later_period_does_not_run_again_in_it() {
 }
 
 #[tokio::test]
-async fn a_waiting_lock_reports_nodes_that_do_not_answer() {
-    let real = Real::start_with_history();
-    let (_holder, _) = started(&real, &["lock", "jobs"]).await;
-    let next = real.begin(&["lock", "jobs", "--ttl", "1h"]);
-    real.until(|table| table.keys().len() == 2).await;
-    real.table.set(1, Manner::Refuse(KvError::NoQuorum));
-    let next = real.runtime.timeout(Duration::from_secs(20), next.wait_with_output()).await;
-    ended(next.unwrap().unwrap()).says(5, "`jobs` is not acquired: no quorum answers");
-}
-
-#[tokio::test]
 async fn a_signal_reaches_the_command_and_a_waiting_lock_leaves_nothing() {
     let real = Real::start_with_history();
     let script = "trap 'exit 9' INT; trap 'exit 8' TERM; echo ready; while :; do sleep 0.02; done";
@@ -180,7 +136,7 @@ async fn with_nohup_a_lock_outlives_its_terminal() {
     let script = r#"trap '' HUP; exec "$0" lock jobs -- cat"#;
     let mut command = Command::new("sh");
     command.args(["-c", script, env!("CARGO_BIN_EXE_kv-client")]).env("KV_ENDPOINTS", &real.endpoint);
-    command.envs(crate::command::NO_SETTINGS);
+    command.envs(crate::support::command::NO_SETTINGS);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let (mut stdin, mut stdout) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()));
     let mut line = String::new();
@@ -193,32 +149,6 @@ async fn with_nohup_a_lock_outlives_its_terminal() {
     stdout.read_line(&mut line).await.unwrap();
     drop(stdin);
     assert_eq!((line.as_str(), child.wait().await.unwrap().code()), ("before\nafter\n", Some(0)));
-}
-
-#[tokio::test]
-async fn the_whole_command_is_ended_before_its_lease() {
-    let real = Real::start_with_history();
-    // Both processes ignore SIGTERM.
-    let script = "trap '' TERM; (while :; do sleep 0.02; done) & echo $$; wait";
-    let (child, group) = started(&real, &["lock", "jobs", "--ttl", "3s", "--", "sh", "-c", script]).await;
-    assert!(is_running(&group));
-    let begun = real.runtime.now();
-    real.table.set(1, Manner::Refuse(KvError::NoQuorum));
-    ended(child.wait_with_output().await.unwrap()).says(9, "`jobs` is lost: ");
-    // Two seconds until it is lost, half a second for the command, and the time for the release.
-    assert!(real.runtime.now() - begun > Duration::from_secs(1));
-    // The whole group is killed.
-    real.until(|_| !is_running(&group)).await;
-}
-
-/// Returns whether a process group has a process that has not ended.
-fn is_running(group: &str) -> bool {
-    let listed = std::process::Command::new("ps").args(["-e", "-o", "pgid=,stat="]).output().unwrap();
-    let listed = String::from_utf8(listed.stdout).unwrap();
-    listed.lines().any(|line| {
-        let (id, state) = line.trim().split_once(' ').unwrap();
-        id == group && !state.trim().starts_with('Z')
-    })
 }
 
 #[tokio::test]

@@ -15,18 +15,17 @@ mod flows;
 mod history_commands;
 #[cfg(feature = "cli")]
 mod import_commands;
-mod keyspace;
 mod leases;
 #[cfg(feature = "cli")]
 mod lock_commands;
 #[cfg(feature = "cli")]
 mod output_commands;
-mod played;
 mod recipes;
 mod routing;
 #[cfg(feature = "cli")]
 mod settings_file;
-mod store;
+#[path = "../support/mod.rs"]
+mod support;
 #[cfg(feature = "cli")]
 mod user_commands;
 #[cfg(feature = "cli")]

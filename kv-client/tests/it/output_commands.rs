@@ -7,8 +7,8 @@ use std::time::Duration;
 use kv_client::api::KvError;
 use tokio::process::{Child, Command};
 
-use crate::command::{NO_SETTINGS, Real, ended, split_silence};
-use crate::played::Manner;
+use crate::support::command::{NO_SETTINGS, Real, ended, split_silence};
+use crate::support::played::Manner;
 
 /// Runs a command on a terminal of its own, and returns what the terminal receives.
 async fn on_terminal(real: &Real, arguments: &str) -> String {

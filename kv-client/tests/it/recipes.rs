@@ -10,7 +10,7 @@ use kv_client::{
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::runtime::Runtime;
 
-use crate::played::{CLIENT, Manner, world};
+use crate::support::played::{CLIENT, Manner, world};
 
 /// Waits for a condition. It must become true before a lease would end by time.
 async fn until(runtime: &Runtime, is_true: impl Fn() -> bool) {

@@ -14,7 +14,9 @@ use rpc_core::rpc::CallError;
 use rpc_core::runtime::BoxFuture;
 use rpc_core::sim::World;
 
-use crate::played::{CLIENT, Manner, TIMEOUT, Table, address, client, cluster, cluster_of, start, world};
+use crate::support::played::{
+    CLIENT, Manner, TIMEOUT, Table, address, client, cluster, cluster_of, start, world,
+};
 
 #[test]
 fn a_dead_first_endpoint_costs_a_tenth_of_a_second() {

@@ -6,7 +6,7 @@ use rpc_core::driver::key_file;
 use rpc_core::security::{Security, SharedKey};
 use tempfile::TempDir;
 
-use crate::command::{Ended, Real, ended};
+use crate::support::command::{Ended, Real, ended};
 
 /// Home folder with a settings file, and a key beside it.
 struct Home(TempDir);

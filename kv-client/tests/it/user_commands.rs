@@ -12,7 +12,7 @@ use rpc_core::rpc::Ctx;
 use rpc_core::security::{Security, SharedKey};
 use serde_json::json;
 
-use crate::command::{Real, ended};
+use crate::support::command::{Real, ended};
 
 /// Node with the user `alice` and the role `r`. It keeps the changes that it gets.
 #[derive(Default)]
@@ -190,7 +190,7 @@ async fn a_new_key_is_written_and_registered() {
 async fn wait_reads_no_key_and_repeats_no_denial() {
     let real = Real::start_with_history();
     assert_eq!(real.run(&["wait"]).await.code, Some(0));
-    real.table.set(1, crate::played::Manner::Refuse(AuthError::PermissionDenied.into()));
+    real.table.set(1, crate::support::played::Manner::Refuse(AuthError::PermissionDenied.into()));
     real.run(&["wait"]).await.says(7, "permission denied");
     assert_eq!((real.table.calls(1, "leases"), real.table.calls(1, "get")), (2, 0));
 }

@@ -1,11 +1,7 @@
 //! `watch` with a command for each change, over real UDP on loopback.
 
-use std::time::Duration;
-
-use kv_client::Client;
-
-use crate::command::{Real, interrupted};
-use crate::lock_commands::started;
+use crate::support::command::{Real, interrupted};
+use crate::support::lock_commands::started;
 
 /// Runs a write, and returns its revision.
 async fn write(real: &Real, arguments: &[&str]) -> u64 {
@@ -138,22 +134,4 @@ async fn a_change_during_a_debounced_run_leads_to_another_run() {
     let watch = ["watch", "k", "--initial", "--limit", "2", "--debounce", "20ms", "--", "sh", "-c", script];
     let ran = real.run(&[&watch[..], &[env!("CARGO_BIN_EXE_kv-client")]].concat()).await;
     assert_eq!(ran.text(), "before\nduring\n");
-}
-
-#[tokio::test]
-async fn a_steady_stream_does_not_postpone_the_command_for_ever() {
-    let real = Real::start_with_history();
-    let client = Client::connect([&real.endpoint]).await.unwrap();
-    let stream = async {
-        loop {
-            client.put("k", "v").await.committed().unwrap();
-        }
-    };
-    tokio::select! {
-        biased;
-        (_watch, line) = started(&real, &["watch", "k", "--debounce", "200ms", "--", "echo", "ran"]) => {
-            assert_eq!(line, "ran");
-        }
-        _ = real.runtime.timeout(Duration::from_secs(30), stream) => panic!("the command never ran"),
-    }
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_client::api::{Expect, KvError, Resolved, SEQUENCE_WINDOW, Unknowable, WriteOp, WriteReply};
 use kv_client::{Outcome, Reason, Refusal};
 
-use crate::played::{CLIENT, Manner, Table, address, cluster};
+use crate::support::played::{CLIENT, Manner, Table, address, cluster};
 
 fn put(key: &'static str, value: &'static str) -> WriteOp {
     WriteOp::Put { key: key.into(), value: value.into() }

@@ -1,28 +1,13 @@
 //! The server as a process with the name and the flags of `etcd`, and its messages to systemd.
 
 use std::fs;
-use std::path::Path;
-use std::process::Stdio;
 
 use tokio::net::UnixDatagram;
 use tokio::process::Command;
 
-use crate::http::request;
-use crate::process::{Client, DEADLINE, free_ports, kv_server, lines, member};
-
-const READY: &str = "ready to serve client requests";
-/// The key `a` with the value `b`.
-const PAIR: &str = r#"{"key":"YQ==","value":"Yg=="}"#;
-
-/// Returns the command for a node that has its clients at `port`, and its peers at the next one.
-fn etcd(name: &str, port: u16, folder: &Path) -> Command {
-    let mut command = kv_server(&["etcd", "-name", name, "--log-level=info"]);
-    command.arg("--data-dir").arg(folder.join(name));
-    command.arg(format!("--listen-client-urls=http://localhost:{port}"));
-    command.env("ETCD_LISTEN_PEER_URLS", format!("http://127.0.0.1:{}", port + 1));
-    command.stderr(Stdio::piped());
-    command
-}
+use crate::support::as_etcd::{PAIR, READY, etcd};
+use crate::support::http::request;
+use crate::support::process::{Client, DEADLINE, free_ports, member};
 
 async fn message(client: &Client, systemd: &UnixDatagram) -> String {
     let mut buffer = [0; 64];
@@ -78,35 +63,6 @@ async fn run_is_ready_for_systemd_without_a_quorum() {
     let mut node = member(port, 1, folder.path()).env("NOTIFY_SOCKET", socket).spawn().unwrap();
     assert_eq!(message(&client, &systemd).await, "READY=1");
     client.stop("TERM", &mut node).await;
-}
-
-#[tokio::test]
-async fn with_data_the_initial_cluster_no_longer_counts() {
-    let (client, port, folder) = (Client::start(), free_ports(4), tempfile::tempdir().unwrap());
-    let entry = |name, port: u16| format!("{name}=http://127.0.0.1:{}", port + 1);
-    let both = format!("--initial-cluster={},{}", entry("b", port + 2), entry("a", port));
-    let mut first = etcd("a", port, folder.path()).arg(&both).spawn().unwrap();
-    let mut second = etcd("b", port + 2, folder.path()).arg(&both).spawn().unwrap();
-    client.line_with(&mut lines(second.stderr.take()), READY).await;
-    assert_eq!(request(&client, port + 2, "POST", "/v3/kv/put", PAIR).await.0, 200);
-    client.stop("TERM", &mut second).await;
-
-    // Alone, `b` would be the first member, and might make a key that `a` does not have.
-    let mut with_tls = etcd("b", port + 2, folder.path());
-    with_tls.env("ETCD_LISTEN_PEER_URLS", format!("https://127.0.0.1:{}", port + 3));
-    client.refused(with_tls, 2, &["ETCD_LISTEN_PEER_URLS", "--peer-cert-file", "kv-server keygen"]).await;
-    let mut second = etcd("b", port + 2, folder.path()).spawn().unwrap();
-    client.line_with(&mut lines(second.stderr.take()), READY).await;
-    let (_, found) = request(&client, port + 2, "POST", "/v3/kv/range", r#"{"key":"YQ=="}"#).await;
-    assert!(found.contains("Yg=="), "{found}");
-    client.stop("TERM", &mut second).await;
-
-    fs::remove_dir_all(folder.path().join("b")).unwrap();
-    let mut lost = etcd("b", port + 2, folder.path());
-    lost.arg(&both);
-    let (code, said) = client.failure(lost).await;
-    assert!(code == 1 && said.contains("etcdctl member add b --peer-urls"), "{code}: {said}");
-    client.stop("TERM", &mut first).await;
 }
 
 #[tokio::test]

@@ -5,9 +5,9 @@ use std::fs;
 use kv_client::api::{Access, AuthChange, KeyRange, Permission, ROOT};
 use serde_json::{Value, json};
 
-use crate::http::{request, request_with};
-use crate::http_users::change;
-use crate::process::{Client, address, free_ports, single};
+use crate::support::http::{request, request_with};
+use crate::support::http_users::change;
+use crate::support::process::{Client, address, free_ports, single};
 
 #[tokio::test]
 async fn an_audit_file_has_changes_and_denied_requests_with_their_clients() {

@@ -10,7 +10,7 @@ use kv_port::Node;
 use kv_server::audit::{AdminAction, AuditLog, Effect, Event, Fault, Record};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
-use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
+use crate::support::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
 
 #[derive(Default)]
 struct Log {

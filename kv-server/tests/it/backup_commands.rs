@@ -5,7 +5,7 @@ use std::path::Path;
 use kv_client::api::KvPastClient;
 use tokio::process::Command;
 
-use crate::process::{Client, address, bytes, free_ports, kv_server, single};
+use crate::support::process::{Client, address, bytes, free_ports, kv_server, single};
 
 fn with_backups(mut command: Command, folder: &Path) -> Command {
     command.arg("--backup-to").arg(folder.join("backups")).arg("--backup-key-file").arg(folder.join("key"));

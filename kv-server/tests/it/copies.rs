@@ -5,7 +5,7 @@ use kv_client::{Outcome, Token};
 use raft_types::Numbering;
 use rpc_core::rpc::CallError;
 
-use crate::cluster::{ALL, Cluster, Session, on_cluster, others, put};
+use crate::support::cluster::{ALL, Cluster, Session, on_cluster, others, put};
 
 fn first_with(stamp: u64) -> u64 {
     Numbering::Stamped.sequence(1, stamp)

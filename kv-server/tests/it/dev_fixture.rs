@@ -7,7 +7,7 @@ use std::process::Stdio;
 use serde::Deserialize;
 use tokio::process::Command;
 
-use crate::process::{Client, kv_server, lines, wrapped};
+use crate::support::process::{Client, kv_server, lines, wrapped};
 
 #[path = "../../../kv-client/examples/fixture.rs"]
 #[expect(dead_code, reason = "the `main` of the example")]

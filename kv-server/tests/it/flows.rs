@@ -1,16 +1,17 @@
 //! Flows at real nodes and over their HTTP port, with a worker in this process.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::flows::{Flow, Flows, Kind, StepError};
 use serde_json::{Value, json};
 
-use crate::cluster::on_cluster;
-use crate::http::request;
-use crate::process::{Client, address, free_ports, single};
+use crate::support::cluster::on_cluster;
+use crate::support::http::request;
+use crate::support::process::{Client, address, free_ports, single};
 
 const ORDER: Kind<u32, u32, String> = Kind::new("order/1");
 

@@ -11,7 +11,7 @@ use raft_node::host::HistoryBudget;
 use raft_node::machine::HistoryLimits;
 use rpc_core::runtime::Instant;
 
-use crate::cluster::{ALL, CALL, Cluster, key, on_cluster, others};
+use crate::support::cluster::{ALL, CALL, Cluster, key, on_cluster, others};
 
 async fn put(cluster: &Cluster, name: &str, value: &str) -> u64 {
     match cluster.library().put(key(name), key(value)).await {

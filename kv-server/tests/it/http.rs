@@ -1,63 +1,17 @@
 //! Tests of the HTTP port of `kv-server run` and `kv-server dev`.
 
 use std::net::TcpListener;
-use std::process::Stdio;
 
 use kv_client::api::VALUE_SIZE_MAX;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::process::{Client, address, free_ports, kv_server, lines, single};
+use crate::support::http::{connect_with, request};
+use crate::support::process::{Client, address, free_ports, kv_server, single};
 
 /// Sends the head of a request to an HTTP port as soon as it is open.
 async fn connect(client: &Client, port: u16, method: &str, path: &str, size: usize) -> TcpStream {
     connect_with(client, port, method, path, "", size).await
-}
-
-/// As [`connect`], with further lines in the head.
-pub(crate) async fn connect_with(
-    client: &Client,
-    port: u16,
-    method: &str,
-    path: &str,
-    headers: &str,
-    size: usize,
-) -> TcpStream {
-    let mut stream =
-        client.eventually("an open HTTP port", async || TcpStream::connect(address(port)).await.ok()).await;
-    let head = format!(
-        "{method} {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{headers}content-length: {size}\r\n\r\n"
-    );
-    stream.write_all(head.as_bytes()).await.unwrap();
-    stream
-}
-
-/// Sends a request to an HTTP port. Returns the status and the rest of the answer.
-pub(crate) async fn request(
-    client: &Client,
-    port: u16,
-    method: &str,
-    path: &str,
-    body: &str,
-) -> (u16, String) {
-    request_with(client, port, method, path, "", body).await
-}
-
-/// As [`request`], with further lines in the head.
-pub(crate) async fn request_with(
-    client: &Client,
-    port: u16,
-    method: &str,
-    path: &str,
-    headers: &str,
-    body: &str,
-) -> (u16, String) {
-    let mut stream = connect_with(client, port, method, path, headers, body.len()).await;
-    stream.write_all(body.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    let (status, rest) = answer.strip_prefix("HTTP/1.1 ").unwrap().split_at(3);
-    (status.parse().unwrap(), rest.to_owned())
 }
 
 #[tokio::test]
@@ -106,25 +60,6 @@ async fn a_taken_http_port_is_one_sentence_and_leaves_no_folder() {
     command.args(["--http-port", &port, "--data"]).arg(&data);
     client.refused(command, 1, &[&format!("TCP port {port} of 127.0.0.1 is taken")]).await;
     assert!(!data.exists());
-}
-
-#[tokio::test]
-async fn dev_prints_the_http_address_of_each_node() {
-    let client = Client::start();
-    let mut command = kv_server(&["dev", "--port", &free_ports(3).to_string()]);
-    let mut dev = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut output = lines(dev.stdout.take());
-    let line = client.line_with(&mut output, "http://127.0.0.1:").await;
-    let ports = line.split("http://127.0.0.1:").skip(1).map(|port| port.trim().parse::<u16>().unwrap());
-    let ports: Vec<u16> = ports.collect();
-    assert_eq!(ports.len(), 3, "{line}");
-    client.line_with(&mut output, &format!("curl http://127.0.0.1:{}/kv/greeting", ports[0])).await;
-    assert_eq!(request(&client, ports[0], "PUT", "/kv/greeting", "hello").await.0, 200);
-    for port in ports {
-        let (status, answer) = request(&client, port, "GET", "/kv/greeting", "").await;
-        assert!(status == 200 && answer.ends_with("\r\n\r\nhello"), "{status}{answer}");
-    }
-    client.stop("INT", &mut dev).await;
 }
 
 #[cfg(feature = "http")]

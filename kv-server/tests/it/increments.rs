@@ -12,8 +12,8 @@ use kv_client::{Client, CommitOutcome, Reason, WriteError};
 use raft_node::machine::HistoryLimits;
 use rpc_core::security::Security;
 
-use crate::cluster::{ALL, Cluster, address, key, on_cluster, on_idle_cluster};
-use crate::users;
+use crate::support::cluster::{ALL, Cluster, address, key, on_cluster, on_idle_cluster};
+use crate::support::users;
 
 const WINDOW: Duration = Duration::from_secs(10);
 const LARGE: i64 = 1 << 61;

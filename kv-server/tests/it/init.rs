@@ -10,7 +10,7 @@ use std::process::Stdio;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::process::{Client, address, free_ports, kv_server, signal};
+use crate::support::process::{Client, address, free_ports, kv_server, signal};
 
 /// Working folder of an operator.
 struct Desk(TempDir);

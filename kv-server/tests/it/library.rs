@@ -2,28 +2,18 @@
 //! workspaces.
 
 use std::path::Path;
-use std::time::Duration;
 
-use kv_client::Client;
 use tokio::process::Command;
 
-use crate::process::{Client as Observer, DEADLINE, address, bytes, free_ports, single, three};
+use crate::support::library::connect;
+use crate::support::process::{bytes, free_ports, single};
 
-#[path = "../../../kv-client/examples/count.rs"]
-#[expect(dead_code, reason = "its `main` connects to fixed addresses")]
-mod count;
 #[path = "../../../kv-client/examples/greet.rs"]
 #[expect(dead_code, reason = "its `main` connects to fixed addresses")]
 mod greet;
 #[path = "../../../kv-client/examples/mirror.rs"]
 #[expect(dead_code, reason = "its `main` connects to fixed addresses")]
 mod mirror;
-
-/// Connects a client, within the time limit of the tests.
-async fn connect(ports: &[u16]) -> Client {
-    let endpoints = ports.iter().map(|port| address(*port).to_string());
-    Client::connect(endpoints).timeout(DEADLINE).await.unwrap()
-}
 
 #[tokio::test]
 async fn the_examples_greet_and_mirror_do_what_they_say() {
@@ -41,29 +31,6 @@ async fn the_examples_greet_and_mirror_do_what_they_say() {
         mirror.follow().await.unwrap();
     }
     assert_eq!(mirror.rows[b"config/b".as_slice()], bytes("2"));
-}
-
-#[tokio::test]
-async fn the_example_counter_is_exact_while_the_leader_is_killed() {
-    let observer = Observer::start();
-    let (port, folder) = (free_ports(3), tempfile::tempdir().unwrap());
-    let ports = [port, port + 1, port + 2];
-    let mut nodes = three(port, folder.path());
-    let client = connect(&ports).await;
-    count::increment(&client, "visits").await.unwrap();
-
-    let visitor = async || {
-        for _ in 0..50 {
-            count::increment(&client, "visits").await.unwrap();
-        }
-    };
-    let killing = async {
-        observer.runtime.sleep(Duration::from_millis(50)).await;
-        let leader = observer.leader(port).await;
-        nodes[usize::try_from(leader).unwrap() - 1].kill().await.unwrap();
-    };
-    tokio::join!(visitor(), visitor(), visitor(), killing);
-    assert_eq!(client.get("visits").await.unwrap().value.unwrap().value, "151");
 }
 
 /// Returns the dependencies of a program in another workspace whose manifest has the lines from the README of

@@ -12,8 +12,8 @@ use kv_client::{Client, CommitOutcome, Outcome};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::OBSERVER;
 
-use crate::cluster::{ALL, Cluster, address, key, on_cluster, others};
-use crate::users::{add, enable, written};
+use crate::support::cluster::{ALL, Cluster, address, key, on_cluster, others};
+use crate::support::users::{add, enable, written};
 
 /// Returns a client in the process of `node`, which has a session.
 async fn client_in(cluster: &Cluster, node: u64) -> Client {

@@ -10,8 +10,8 @@ use kv_client::api::{
 use kv_port::{Credential, Error, Node, RequestContext};
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::cluster::{ALL, Cluster, address, on_cluster, others, put};
-use crate::users::{add, change, enable, reason, written};
+use crate::support::cluster::{ALL, Cluster, address, on_cluster, others, put};
+use crate::support::users::{add, change, enable, reason, written};
 
 const SECOND: Duration = Duration::from_secs(1);
 

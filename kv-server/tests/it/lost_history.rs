@@ -11,7 +11,7 @@ use kv_port::{Error, Node as _, RequestContext};
 use kv_server::server::ServerConfig;
 use raft_node::config::Timers;
 
-use crate::cluster::{ALL, CALL, Cluster, DEADLINE, key, others, simulate};
+use crate::support::cluster::{ALL, CALL, Cluster, DEADLINE, key, others, simulate};
 
 /// Beginning of the values that get damaged.
 const MARKER: &str = "<old value>";

@@ -10,15 +10,12 @@ mod audit_log;
 mod backup_commands;
 mod backups;
 mod bulk;
-mod cluster;
 mod copies;
 mod dev;
 mod dev_fixture;
 #[cfg(feature = "http")]
 mod flows;
 mod follow;
-#[cfg(feature = "http")]
-mod full_disks;
 mod history;
 mod http;
 #[cfg(feature = "http")]
@@ -44,9 +41,7 @@ mod metrics;
 mod operations;
 mod peer_port;
 mod port;
-mod process;
 mod readiness;
-mod reads;
 mod releases;
 mod run;
 mod simulation;
@@ -55,6 +50,8 @@ mod space;
 mod state;
 mod strace;
 mod subscriptions;
+#[path = "../support/mod.rs"]
+mod support;
 mod txn;
 mod user_keys;
 mod users;

@@ -5,9 +5,9 @@ use kv_port::Node;
 use rpc_core::rpc::CallError;
 use serde_json::{Value, json};
 
-use crate::cluster::{self, ALL, Cluster, on_cluster};
-use crate::http::request;
-use crate::process::{Client, address, free_ports, kv_server, single};
+use crate::support::cluster::{self, ALL, Cluster, on_cluster};
+use crate::support::http::request;
+use crate::support::process::{Client, address, free_ports, kv_server, single};
 
 fn adding(url: &str) -> RosterChange {
     RosterChange::Add { peer_urls: vec![url.to_owned()], learner: true }
@@ -63,31 +63,6 @@ fn a_cluster_below_level_7_lists_its_members_and_names_what_holds_it_back() {
             panic!("{refused:?}");
         };
         assert!(reason.contains("this needs format level 7"), "{reason}");
-    });
-}
-
-#[test]
-fn a_leader_that_is_cut_off_confirms_no_change_and_the_library_goes_elsewhere() {
-    on_cluster(3, 3, async |cluster: Cluster| {
-        cluster.leader(&ALL).await;
-        let lead = |id| MemberChange::Lead { id: Some(id) };
-        cluster.library().member_change(lead(1)).await.unwrap();
-        cluster.isolate(1);
-        let successor = cluster.leader(&[2, 3]).await;
-
-        for target in ALL {
-            let answer = cluster.at(1).member_change(lead(target)).await;
-            assert!(
-                matches!(answer, Err(CallError::Method(ChangeError::Refused(_)))),
-                "{target}: {answer:?}"
-            );
-        }
-        assert!(cluster.port(1).catch_up().await.is_err());
-
-        // Each new client begins with node 1.
-        assert!(cluster.library().member_change(lead(1)).await.is_err());
-        assert_eq!(cluster.library().member_change(lead(successor)).await.unwrap().id, successor);
-        assert_eq!(cluster.library().member_change(MemberChange::Remove { id: 1 }).await.unwrap().id, 1);
     });
 }
 

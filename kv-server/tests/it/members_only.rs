@@ -5,8 +5,8 @@ use std::fs;
 use kv_client::api::KvError;
 use kv_client::{Outcome, Reason, Refusal};
 
-use crate::http::request;
-use crate::process::{Client, address, free_ports, member};
+use crate::support::http::request;
+use crate::support::process::{Client, address, free_ports, member};
 
 #[tokio::test]
 async fn clients_are_refused_and_the_nodes_still_serve_each_other() {

@@ -7,8 +7,8 @@ use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
 use rpc_core::security::Security;
 
-use crate::cluster::{Cluster, address, on_cluster, simulate};
 use crate::peer_port::sample::sample;
+use crate::support::cluster::{Cluster, address, on_cluster, simulate};
 
 #[test]
 fn each_method_that_a_node_serves_has_a_class() {

@@ -13,9 +13,9 @@ use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
 use rpc_core::security::Security;
 
-use self::sample::sample;
-use crate::cluster::{Cluster, DEADLINE, address, key, on_cluster};
-use crate::users::{add, change, enable};
+use crate::peer_port::sample::sample;
+use crate::support::cluster::{Cluster, DEADLINE, address, key, on_cluster};
+use crate::support::users::{add, change, enable};
 
 /// Methods that anyone may call. They change nothing, and show no stored key, value or user.
 const OPEN: [&str; 13] = [

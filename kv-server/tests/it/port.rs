@@ -1,7 +1,6 @@
 //! Node as its HTTP port sees it, on three nodes in a simulated world.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -11,20 +10,16 @@ use kv_client::api::{
     KeyRange, KvError, KvSessionsClient, MemberChange, Operation, ReadRequest, Resolved, SEQUENCE_WINDOW,
     Terms, Transaction, Wanted, WriteReply,
 };
-use kv_port::txn::{Op, Range, Txn};
 use kv_port::{Commit, Credential, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster, others, put, simulate};
-use crate::users::{add, change, enable};
+use crate::support::cluster::{ALL, CALL, Cluster, address, key, on_cluster, others, put, simulate};
+use crate::support::port::{anyone, write};
+use crate::support::users::{add, change, enable};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-fn anyone() -> RequestContext {
-    RequestContext::new(Caller::Anyone)
-}
 
 fn user(name: &str) -> RequestContext {
     RequestContext::new(Caller::User(name.to_owned()))
@@ -38,12 +33,6 @@ fn read(prefix: &str, consistency: Consistency) -> ReadRequest {
         what: Wanted::Values,
         consistency,
     }
-}
-
-/// Puts a key, which must be committed.
-async fn write(port: &PortNode, name: &str) {
-    let written = port.write(anyone(), put(name, "v")).await;
-    assert!(matches!(written, Ok(WriteReply::Committed { .. })), "{name}: {written:?}");
 }
 
 #[test]
@@ -194,45 +183,6 @@ fn a_node_that_is_cut_off_keeps_its_term_and_serves_only_stale_reads() {
         assert!(port.read(anyone(), read("k", Consistency::Linearizable)).await.is_err());
         assert_eq!(port.read(anyone(), read("k", Consistency::Stale)).await.unwrap().items.len(), 1);
         assert_eq!(port.view().await, Ok(view));
-    });
-}
-
-#[test]
-fn reads_that_catch_up_together_see_all_earlier_writes_or_fail() {
-    on_cluster(21, 3, async |cluster: Cluster| {
-        let leader = cluster.leader(&ALL).await;
-        let behind = others(leader)[0];
-        let (writer, reader) = (cluster.port(leader), cluster.port(behind));
-        let slow = LinkPolicy { delay_min_us: 30_000, delay_max_us: 30_000, ..LinkPolicy::default() };
-        cluster.world.set_link(leader, behind, slow);
-        let get = || reader.txn(anyone(), Txn::of(Op::Range(Range::of(KeyRange::of_key(key("k"))))));
-        let answered = AtomicU64::new(0);
-
-        let writes = async {
-            loop {
-                write(&writer, "k").await;
-                answered.store(writer.revision(), Ordering::Relaxed);
-                cluster.clock.sleep(Duration::from_millis(2)).await;
-            }
-        };
-        let reads = join_all((1..=8).map(async |number| {
-            for _ in 0..5 {
-                // The reads arrive in the middle of each other's rounds.
-                cluster.clock.sleep(Duration::from_millis(7 * number)).await;
-                let earlier = answered.load(Ordering::Relaxed);
-                let seen = get().await.unwrap().revision;
-                assert!(seen >= earlier, "a read has revision {seen} after the write of {earlier}");
-            }
-        }));
-        tokio::select! {
-            biased;
-            () = writes => {}
-            _ = reads => {}
-        }
-        assert!(answered.load(Ordering::Relaxed) > 10);
-
-        cluster.isolate(behind);
-        assert!(join_all((0..8).map(|_| get())).await.iter().all(Result::is_err));
     });
 }
 

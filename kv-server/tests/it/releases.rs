@@ -13,8 +13,8 @@ use kv_client::api::{
 use serde::Deserialize;
 use tokio::process::{Child, Command};
 
-use crate::process::{Client as Observer, DEADLINE, address, free_ports, kv_server, single};
-use crate::users::reason;
+use crate::support::process::{Client as Observer, DEADLINE, address, free_ports, kv_server, single};
+use crate::support::users::reason;
 
 /// Contents of `expected.json`.
 #[derive(Deserialize)]

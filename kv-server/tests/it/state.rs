@@ -5,47 +5,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     At, Attach, Branch, ChangesRequest, CommitRequest, Condition, Consistency, Item, KeyRange, KvError,
-    KvStoreClient, LeasesRequest, Opened, Operation, OperationResult, Performed, ReadRequest, Relation,
-    Resolved, Terms, Test, Transaction, VersionsRequest, Wanted, WriteReply,
+    KvStoreClient, LeasesRequest, Opened, Operation, OperationResult, Performed, Relation, Resolved, Terms,
+    Test, Transaction, VersionsRequest, WriteReply,
 };
-use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal};
+use kv_client::{CommitOutcome, Outcome, Reason, Refusal};
 use kv_port::history::Compaction;
 use kv_port::{Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
-use rpc_core::runtime::Instant;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, CALL, Cluster, address, key, on_cluster};
-
-/// Returns a client of a cluster that supports history.
-async fn ready(cluster: &Cluster) -> Client {
-    let client = cluster.library();
-    commit(&client, Transaction::default()).await;
-    client
-}
-
-async fn commit(client: &Client, transaction: Transaction) -> Performed {
-    match client.commit(transaction).await {
-        CommitOutcome::Committed(performed) => performed,
-        outcome => panic!("{outcome:?}"),
-    }
-}
-
-async fn put(client: &Client, name: &str, value: &str) -> u64 {
-    match client.put(key(name), key(value)).await {
-        Outcome::Committed { revision, .. } => revision,
-        outcome => panic!("{outcome:?}"),
-    }
-}
-
-fn at(revision: u64) -> Option<At> {
-    Some(At { cluster: None, revision })
-}
-
-fn read(keys: KeyRange, at: Option<At>) -> ReadRequest {
-    ReadRequest { keys, at, limit: 1_000, what: Wanted::Values, consistency: Consistency::Linearizable }
-}
+use crate::support::cluster::{ALL, CALL, Cluster, address, key, on_cluster};
+use crate::support::state::{at, commit, put, read, ready};
 
 /// Returns the keys and values that one node has at a revision.
 async fn listed(cluster: &Cluster, node: u64, revision: u64) -> Result<Vec<(Bytes, Bytes)>, KvError> {
@@ -224,41 +195,6 @@ fn earlier_states_are_read_on_every_node_also_after_restarts() {
 }
 
 #[test]
-fn a_lease_ends_with_its_keys_and_an_election_extends_it_only_by_its_own_time() {
-    on_cluster(33, 3, async |cluster: Cluster| {
-        let client = ready(&cluster).await;
-        let grant = |ttl_ms| Transaction { grant_ms: Some(ttl_ms), ..Transaction::default() };
-        let lease = |ttl_ms, name: &str| {
-            let one = Operation::put_with(format!("{name}/1"), "x", Attach::New);
-            grant(ttl_ms).then(one).then(Operation::put_with(format!("{name}/2"), "x", Attach::New))
-        };
-        put(&client, "kept", "x").await;
-        let begun = cluster.clock.now();
-        let granted = commit(&client, lease(4_000, "quiet")).await;
-        assert!(granted.lease.is_some());
-        let gone = until_gone(&cluster, &client, "quiet").await - begun;
-        assert!((4_000..5_300).contains(&gone.as_millis()), "{gone:?}");
-        let change = client.follow(KeyRange::of_prefix("quiet"), at(granted.revision).unwrap(), false);
-        let removed = { change }.next().await.unwrap();
-        assert_eq!(removed.iter().map(|it| it.revision).collect::<Vec<_>>(), [granted.revision + 1; 2]);
-
-        let begun = cluster.clock.now();
-        let granted = commit(&client, lease(4_000, "elected")).await;
-        cluster.clock.sleep(Duration::from_secs(2)).await;
-        let leader = cluster.leader(&ALL).await;
-        cluster.crash(leader);
-        let gone = until_gone(&cluster, &client, "elected").await - begun;
-        assert!((4_000..7_000).contains(&gone.as_millis()), "{gone:?}");
-        let late = Operation::put_with("late", "x", Attach::To(granted.lease.unwrap()));
-        let late = client.commit(Transaction::default().then(late)).await;
-        assert!(matches!(late, CommitOutcome::NotCommitted(_)), "{late:?}");
-        let request = LeasesRequest { from: 0, limit: 9, keys: true, consistency: Consistency::Linearizable };
-        assert_eq!(client.leases(request).await.unwrap().leases, []);
-        assert!(client.get("kept").await.unwrap().value.is_some());
-    });
-}
-
-#[test]
 fn a_lease_that_was_made_for_one_key_goes_with_it() {
     on_cluster(60, 3, async |cluster: Cluster| {
         let client = ready(&cluster).await;
@@ -332,17 +268,6 @@ fn a_transaction_may_guard_a_range_and_choose_the_id_of_its_lease() {
         let given = commit(&client, grant).await.lease.unwrap();
         assert!(given > 1 << 62, "{given}");
     });
-}
-
-/// Waits until no key with a prefix exists. Returns the time.
-async fn until_gone(cluster: &Cluster, client: &Client, prefix: &str) -> Instant {
-    loop {
-        let left = client.read(read(KeyRange::of_prefix(prefix.to_owned()), None)).await;
-        if left.is_ok_and(|left| left.items.is_empty()) {
-            return cluster.clock.now();
-        }
-        cluster.clock.sleep(Duration::from_millis(20)).await;
-    }
 }
 
 #[test]
@@ -422,49 +347,6 @@ fn a_transaction_returns_all_that_it_has_read() {
             assert_eq!(found(result), (vec![name.clone()], false));
         }
         assert_eq!(found(all), (names[..4].to_vec(), true));
-    });
-}
-
-#[test]
-#[expect(deprecated, reason = "it tests single requests for changes")]
-fn previous_values_do_not_exceed_an_answer() {
-    on_cluster(38, 3, async |cluster: Cluster| {
-        let client = ready(&cluster).await;
-        let large = "v".repeat(1_000_000);
-        let mut last = 0;
-        for number in 0..6 {
-            last = put(&client, &format!("k{number}"), &large).await;
-        }
-        let one_by_one = async |from: u64, revisions: u64| {
-            let (mut after, mut changes) = (at(from).unwrap(), Vec::new());
-            while after.revision < from + revisions {
-                let (keys, wait_ms) = (KeyRange::default(), 0);
-                let request = ChangesRequest { keys, after, wait_ms, previous: true };
-                let reply = client.next_changes(request).await.unwrap();
-                let size = |item: &Option<Item>| {
-                    item.as_ref().and_then(|item| item.value.as_ref()).map_or(0, Bytes::len)
-                };
-                let sizes = reply.changes.iter().map(|it| (size(&it.item), size(&it.previous)));
-                changes.push(sizes.collect::<Vec<_>>());
-                after.revision = reply.revision;
-            }
-            changes
-        };
-        commit(&client, Transaction::default().then(Operation::put("k0", "new"))).await;
-        commit(&client, Transaction::default().then(Operation::delete("k1"))).await;
-        assert_eq!(one_by_one(last, 2).await, [[(3, large.len())], [(0, large.len())]]);
-
-        for number in [0, 1] {
-            put(&client, &format!("k{number}"), &large).await;
-        }
-        let all = Transaction::default().then(Operation::Delete { keys: KeyRange::default() });
-        let deleted = commit(&client, all).await;
-        let removed = one_by_one(deleted.seen, 1).await.concat();
-        assert_eq!(removed.iter().filter(|(_, previous)| *previous > 0).count(), 4);
-        assert_eq!(removed.len(), 6);
-        // A watch reads the others.
-        let told = client.follow(KeyRange::default(), at(deleted.seen).unwrap(), true).next().await.unwrap();
-        assert!(told.iter().all(|it| it.previous.as_ref().is_some_and(|it| it.value == Some(key(&large)))));
     });
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::process::{Client, free_ports, single, wrapped};
+use crate::support::process::{Client, free_ports, single, wrapped};
 
 /// Number of traced puts.
 const PUTS: usize = 20;

@@ -14,8 +14,8 @@ use kv_port::{Error, Node as _, RequestContext};
 use raft_node::machine::HistoryLimits;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, Cluster, DEADLINE, key, on_cluster, others};
-use crate::users::{add, change, enable};
+use crate::support::cluster::{ALL, Cluster, DEADLINE, key, on_cluster, others};
+use crate::support::users::{add, change, enable};
 
 /// Subscription, with the waits of a test.
 struct Stream {

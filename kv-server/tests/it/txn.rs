@@ -2,147 +2,18 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use kv_client::CommitOutcome;
-use kv_client::api::{Access, AuthError, Caller, Item, KeyRange, Relation, Transaction, Wanted};
-use kv_port::answers::AnswerMemory;
-use kv_port::txn::{
-    Branch, Compare, Delete, Done, Listing, Op, Order, Put, Range, SortBy, Target, Txn, TxnError, wire_size,
-};
-use kv_port::{Node, RequestContext, WriteError};
-use kv_server::port::PortNode;
-use raft_node::machine::HistoryLimits;
-use rpc_core::random::SeededRandom;
-use rpc_core::sim::sweep;
+use kv_client::api::{Access, AuthError, Caller, KeyRange, Relation, Wanted};
+use kv_port::WriteError;
+use kv_port::txn::{Compare, Op, Put, Range, Target, Txn, TxnError};
 
-use self::model::{Generator, Model, Whole};
-use crate::cluster::{ALL, Cluster, key, on_cluster, others};
-use crate::users::{add, enable};
-
-mod model;
-
-/// Client of the port of one node.
-struct Port {
-    node: PortNode,
-    context: RequestContext,
-}
-
-impl Port {
-    /// Creates a client with little memory for answers, so that large sorts take several passes.
-    fn of(cluster: &Cluster, node: u64) -> Self {
-        let reader = AnswerMemory::new(cluster.clock.clone(), 1 << 20).reader();
-        Self {
-            node: cluster.port(node),
-            context: RequestContext { reader: Some(reader), ..RequestContext::port() },
-        }
-    }
-
-    async fn perform(&self, txn: Txn) -> Result<Whole, TxnError> {
-        let performed = self.node.txn(self.context.clone(), txn).await?;
-        Ok(self.whole(Done::Txn(performed.branch)).await)
-    }
-
-    async fn one(&self, op: Op) -> Result<Whole, TxnError> {
-        let Whole::Txn { mut results, .. } = self.perform(Txn::of(op)).await? else { unreachable!() };
-        Ok(results.remove(0))
-    }
-
-    async fn whole(&self, done: Done) -> Whole {
-        match done {
-            Done::Range(it) => Whole::Range {
-                revision: it.revision,
-                keys: self.keys(it.keys).await,
-                count: it.count,
-                more: it.more,
-            },
-            Done::Put { revision, previous } => Whole::Put { revision, previous: self.keys(previous).await },
-            Done::Delete { revision, count, previous } => {
-                Whole::Delete { revision, count, previous: self.keys(previous).await }
-            }
-            Done::Txn(Branch { held, results: done }) => {
-                let mut results = Vec::new();
-                for done in done {
-                    results.push(Box::pin(self.whole(done)).await);
-                }
-                Whole::Txn { held, results }
-            }
-        }
-    }
-
-    /// Reads all pages of a list, and checks the size that was announced for them.
-    async fn keys(&self, listing: Listing) -> Vec<Item> {
-        let Listing { mut items, mut rest, reservation } = listing;
-        drop(reservation);
-        let (first_count, announced) = (items.len(), rest.as_ref().map_or(0, |rest| rest.size));
-        while let Some(unread) = rest {
-            let page = self.node.read_rest(self.context.clone(), unread).await.unwrap();
-            items.extend(page.items);
-            rest = page.rest;
-        }
-        let size = |it: &Item| {
-            let numbers = [it.created, it.modified, it.version, it.lease.unwrap_or(0)];
-            wire_size(it.key.len(), it.value.as_ref().map_or(0, Bytes::len), numbers) as u64
-        };
-        assert_eq!(items[first_count..].iter().map(size).sum::<u64>(), announced);
-        items
-    }
-
-    /// Puts `count` keys with the prefix `k`.
-    async fn fill(&self, count: usize, value: &str) {
-        let puts: Vec<_> = (0..count).map(|number| put(&format!("k{number:06}"), value)).collect();
-        for puts in puts.chunks(5_000) {
-            self.perform(Txn { success: puts.to_vec(), ..Txn::default() }).await.unwrap();
-        }
-    }
-}
-
-fn put(name: &str, value: &str) -> Op {
-    Op::Put(Put { key: key(name), value: Some(key(value)), lease: Some(0), previous: false })
-}
-
-fn delete(prefix: &str, previous: bool) -> Op {
-    Op::Delete(Delete { keys: KeyRange::of_prefix(key(prefix)), previous })
-}
-
-fn range(prefix: &str) -> Range {
-    Range::of(KeyRange::of_prefix(key(prefix)))
-}
+use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};
+use crate::support::txn::model::Whole;
+use crate::support::txn::{Port, delete, put, range};
+use crate::support::users::{add, enable};
 
 fn value_is(prefix: &str, value: &str) -> Compare {
     let keys = KeyRange::of_prefix(key(prefix));
     Compare { keys, relation: Relation::Equal, target: Target::Value(key(value)), checked: None }
-}
-
-#[test]
-fn random_transactions_have_the_answers_of_a_model_at_every_node() {
-    on_cluster(4501, 3, async |cluster: Cluster| {
-        cluster.leader(&ALL).await;
-        let granted =
-            cluster.library().commit(Transaction { grant_ms: Some(3_600_000), ..<_>::default() }).await;
-        let CommitOutcome::Committed(granted) = granted else { panic!("{granted:?}") };
-        let lease = granted.lease.unwrap();
-        let ports = ALL.map(|node| Port::of(&cluster, node));
-        let mut model = Model::new(granted.revision, lease);
-        let mut generator =
-            Generator { random: SeededRandom::new(1), revisions: 0..=0, lease, put: Vec::new() };
-        for number in 0..sweep::pick(40, 150) {
-            generator.revisions = granted.revision..=model.revision() + 1;
-            generator.put.clear();
-            let mut txn = generator.txn(0);
-            if number % 10 == 0 {
-                // The record has no room for the results of the operations after these.
-                txn = Txn {
-                    success: [vec![Op::Txn(Txn::default()); 250], vec![Op::Txn(txn)]].concat(),
-                    ..<_>::default()
-                };
-            }
-            let answer = ports[number % 3].perform(txn.clone()).await;
-            let expected = model.perform(&txn);
-            // The values are too long to be printed.
-            assert!(answer == expected, "transaction {number} has another answer than in the model");
-        }
-        assert!(model.revision() > granted.revision + sweep::pick(10, 50));
-    });
 }
 
 #[test]
@@ -166,40 +37,6 @@ fn a_comparison_of_more_keys_than_an_entry_may_visit_sees_the_writes_before_its_
             written.unwrap();
             assert_eq!(held, expected, "{write:?}");
         }
-    });
-}
-
-#[test]
-fn a_long_answer_keeps_its_revision_after_the_history_has_dropped_it() {
-    on_cluster(4503, 3, async |cluster: Cluster| {
-        let port = Port::of(&cluster, others(cluster.leader(&ALL).await)[0]);
-        let value = "v".repeat(600);
-        port.fill(2_000, &value).await;
-        let newest_first = Order { by: SortBy::Key, descending: true, among: u64::MAX };
-        let sorted = Op::Range(Range { order: Some(newest_first), limit: 1_800, ..range("k") });
-        let txn = Txn { success: vec![sorted, delete("k", true)], ..Txn::default() };
-        let performed = port.node.txn(port.context.clone(), txn).await.unwrap();
-        port.fill(100, "new").await;
-        for node in ALL {
-            cluster.server(node).limit_history(HistoryLimits { size_max: 0, age_ms_max: 60_000 });
-        }
-        let before = Op::Range(Range { revision: Some(performed.revision - 1), ..range("a") });
-        let refusal =
-            cluster.eventually("a short history", async || port.one(before.clone()).await.err()).await;
-        assert_eq!(refusal, TxnError::Compacted);
-        let Whole::Txn { results, .. } = port.whole(Done::Txn(performed.branch)).await else {
-            unreachable!()
-        };
-        let [
-            Whole::Range { keys, count: 2_000, more: true, .. },
-            Whole::Delete { count: 2_000, previous, .. },
-        ] = &results[..]
-        else {
-            panic!("wrong counts");
-        };
-        assert_eq!(previous.len(), 2_000);
-        assert!(previous.iter().all(|item| item.value == Some(key(&value))));
-        assert!(keys.iter().eq(previous.iter().rev().take(1_800)));
     });
 }
 

@@ -12,8 +12,8 @@ use kv_server::server::ServerConfig;
 use rpc_core::rpc::{CallError, Code, Never};
 use rpc_core::security::{Security, SharedKey};
 
-use crate::cluster::{ALL, CALL, Cluster, address, key, simulate};
-use crate::users::{add, change, enable, reason, written};
+use crate::support::cluster::{ALL, CALL, Cluster, address, key, simulate};
+use crate::support::users::{add, change, enable, reason, written};
 
 const CLUSTER_KEY: SharedKey = SharedKey::new([5; 32]);
 

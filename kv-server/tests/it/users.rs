@@ -3,62 +3,16 @@
 use std::time::Duration;
 
 use kv_client::api::{
-    Access, At, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, Caller, ChangeError,
-    ChangesRequest, Condition, Consistency, Credentials, KeyRange, KvError, LeasesRequest, MemberChange,
-    Operation, Permission, ROOT, ReadRequest, Relation, RenewRequest, Test, Transaction, VersionsRequest,
-    Wanted,
+    Access, At, AuthAnswer, AuthChange, AuthError, AuthQuestion, Caller, ChangeError, ChangesRequest,
+    Condition, Consistency, Credentials, KeyRange, KvError, LeasesRequest, MemberChange, Operation, ROOT,
+    ReadRequest, Relation, RenewRequest, Test, Transaction, VersionsRequest, Wanted,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal, Token};
 use kv_port::Node as _;
 use rpc_core::rpc::CallError;
-use rpc_core::sim::sweep;
 
-use crate::cluster::{ALL, Cluster, key, on_cluster, others};
-
-fn user(name: &str) -> Caller {
-    Caller::User(name.to_owned())
-}
-
-/// Changes users or roles. Returns the revision.
-pub(crate) async fn change(client: &Client, change: AuthChange) -> u64 {
-    match client.change_auth(change.clone()).await {
-        Ok(AuthChanged::Done { revision }) => revision,
-        changed => panic!("{change:?}: {changed:?}"),
-    }
-}
-
-/// Adds a user with one role, which has the same name and a permission for the keys with a prefix.
-pub(crate) async fn add(client: &Client, name: &str, prefix: &str, access: Access) {
-    let (name, keys) = (|| name.to_owned(), KeyRange::of_prefix(key(prefix)));
-    for step in [
-        AuthChange::AddUser { name: name(), password: Some(format!("{}'s", name())) },
-        AuthChange::AddRole(name()),
-        AuthChange::GrantPermission { role: name(), permission: Permission { keys, access } },
-        AuthChange::GrantRole { user: name(), role: name() },
-    ] {
-        change(client, step).await;
-    }
-}
-
-/// Adds the user `root`, and turns authentication on.
-pub(crate) async fn enable(client: &Client) -> u64 {
-    change(client, AuthChange::AddUser { name: ROOT.to_owned(), password: None }).await;
-    change(client, AuthChange::GrantRole { user: ROOT.to_owned(), role: ROOT.to_owned() }).await;
-    change(client, AuthChange::Enable).await
-}
-
-pub(crate) fn reason(refusal: &Refusal) -> Option<AuthError> {
-    let Refusal::Node(error) = refusal else { return None };
-    error.auth_error()
-}
-
-pub(crate) fn written(outcome: &Outcome) -> Result<(), Option<AuthError>> {
-    match outcome {
-        Outcome::Committed { .. } => Ok(()),
-        Outcome::NotCommitted(Reason::Refused(refusal)) => Err(reason(refusal)),
-        outcome => panic!("{outcome:?}"),
-    }
-}
+use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};
+use crate::support::users::{add, change, enable, reason, user, written};
 
 /// Every kind of request that the HTTP port makes for its clients, against every kind of client.
 #[test]
@@ -190,48 +144,6 @@ fn each_request_is_allowed_to_those_who_have_the_rights() {
 }
 
 #[test]
-fn a_right_that_is_taken_away_is_gone_at_that_revision() {
-    for seed in sweep::cases(50..54) {
-        on_cluster(seed, 3, async move |cluster: Cluster| {
-            let leader = cluster.leader(&ALL).await;
-            let root = cluster.library();
-            add(&root, "alice", "a", Access::ReadWrite).await;
-            enable(&root).await;
-            let writers: Vec<_> = (0..8)
-                .map(|number| {
-                    let (client, clock) = (root.acting_for(user("alice")), cluster.clock.clone());
-                    cluster.clock.spawn("writer", async move {
-                        let mut last = 0;
-                        loop {
-                            match client.put(format!("a{number}"), "x").await {
-                                Outcome::Committed { revision, .. } => last = revision,
-                                Outcome::NotCommitted(Reason::Refused(refusal))
-                                    if reason(&refusal) == Some(AuthError::PermissionDenied) =>
-                                {
-                                    return last;
-                                }
-                                outcome => panic!("{outcome:?}"),
-                            }
-                            clock.sleep(Duration::from_millis(1)).await;
-                        }
-                    })
-                })
-                .collect();
-            // One node applies the change late.
-            cluster.clock.sleep(Duration::from_millis(sweep::pick(100, 300))).await;
-            cluster.world.pause(others(leader)[0]);
-            let revoke = AuthChange::RevokeRole { user: "alice".to_owned(), role: "alice".to_owned() };
-            let revoked = change(&root, revoke).await;
-            cluster.world.resume(others(leader)[0]);
-            for writer in writers {
-                let last = writer.await.unwrap();
-                assert!(0 < last && last <= revoked, "a write at {last}, after the change at {revoked}");
-            }
-        });
-    }
-}
-
-#[test]
 #[expect(deprecated, reason = "it tests single requests for changes")]
 fn a_watch_ends_within_a_second_after_its_rights() {
     on_cluster(43, 3, async |cluster: Cluster| {
@@ -276,7 +188,7 @@ fn a_node_without_a_leader_serves_only_the_key_of_the_cluster() {
         enable(&root).await;
         let alone = others(leader)[0];
         let own = Client::builder(cluster.clock.clone(), cluster.client.clone())
-            .endpoints([crate::cluster::address(alone).into()])
+            .endpoints([crate::support::cluster::address(alone).into()])
             .follow_leader(false)
             .build();
         let alice = own.acting_for(user("alice"));

@@ -1,5 +1,6 @@
 //! Conformance test that both adapters share, and failures that only the real one must withstand.
 
+mod alone;
 mod crashes;
 mod sled_damage;
 
@@ -18,6 +19,7 @@ use futures_util::FutureExt;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::{World, sweep};
 
+use self::alone::is_alone;
 use super::real::{self, NewFolder, OpenError};
 use super::sim::{SimDisk, SimDiskOptions};
 use super::{Disk, KEY_SIZE_MAX, PIECE_SIZE_MAX, Store, StoreChange};
@@ -366,7 +368,7 @@ fn crashes_in_the_first_write_of_several_fresh_files_are_no_damage() {
 #[test]
 fn a_read_without_a_free_descriptor_fails_alone() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    if !is_alone("a_read_without_a_free_descriptor_fails_alone") {
+    if !is_alone() {
         return;
     }
     let folder = with_values_in_the_journal();
@@ -572,27 +574,11 @@ fn a_folder_counts_once_it_is_finished_and_is_begun_anew_until_then() {
     assert!(real::open(&folder).is_ok());
 }
 
-/// Returns whether this is a separate process for the test with this name. If not, runs the test in one. The
-/// test needs this because its effects on sled, or its measurements, concern the whole process.
-fn is_alone(test: &str) -> bool {
-    if std::env::var_os(ALONE).is_some() {
-        return true;
-    }
-    let name = format!("tests::{test}");
-    let mut child = Command::new(std::env::current_exe().unwrap());
-    let output = child.args(["--exact", &name, "--nocapture"]).env(ALONE, "1").output().unwrap();
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&said));
-    false
-}
-
-const ALONE: &str = "RAFT_NODE_TEST_ALONE";
-
 /// Shows why the first rule exists, and fails once a newer sled no longer needs it: a transaction blocks
 /// every reader of every database in the process.
 #[test]
 fn a_transaction_of_sled_holds_up_readers_of_other_databases() {
-    if !is_alone("a_transaction_of_sled_holds_up_readers_of_other_databases") {
+    if !is_alone() {
         return;
     }
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -620,68 +606,6 @@ fn a_transaction_of_sled_holds_up_readers_of_other_databases() {
         drop(release);
         assert_eq!(read.recv().unwrap().unwrap(), "value");
     });
-}
-
-/// Returns the resident memory of this process in bytes.
-#[cfg(target_os = "linux")]
-fn memory() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1_024
-}
-
-/// Returns the growth of this process's memory in bytes during 30,000 calls of `write` with 1,000 different
-/// keys, after as many calls to warm up.
-#[cfg(target_os = "linux")]
-fn growth(mut write: impl FnMut(&[u8])) -> u64 {
-    let mut writes = || (0..30_000u32).for_each(|number| write(&(number % 1_000).to_be_bytes()));
-    writes();
-    let before = memory();
-    writes();
-    memory().saturating_sub(before)
-}
-
-/// As above. Each batch leaks about 600 bytes.
-#[cfg(target_os = "linux")]
-#[test]
-fn batches_of_sled_leak() {
-    if !is_alone("batches_of_sled_leak") {
-        return;
-    }
-    let folder = tempfile::tempdir().unwrap();
-    let db = sled::Config::new().path(folder.path()).cache_capacity(1 << 20).open().unwrap();
-    let inserts = growth(|key| drop(db.insert(key, [7; 100].as_slice()).unwrap()));
-    let batches = growth(|key| {
-        let mut batch = sled::Batch::default();
-        batch.insert(key, [7; 100].as_slice());
-        #[expect(clippy::disallowed_methods, reason = "shows why it is disallowed")]
-        db.apply_batch(batch).unwrap();
-    });
-    assert!(inserts < 5_000_000 && batches > 10_000_000, "{inserts} bytes by inserts, {batches} by batches");
-}
-
-/// Repeated writes of the same keys need memory only for the last values, however many saves took place in
-/// the meantime (here about a hundred).
-#[cfg(target_os = "linux")]
-#[test]
-fn memory_stays_as_it_is_however_much_is_written() {
-    if !is_alone("memory_stays_as_it_is_however_much_is_written") {
-        return;
-    }
-    let folder = tempfile::tempdir().unwrap();
-    let disk = real::open_with(folder.path(), 64 << 10).unwrap();
-    let (mut count, mut sizes) = (0u32, Vec::new());
-    for _ in 0..5 {
-        sizes.push(growth(|key| {
-            count += 1;
-            disk.store.insert("rows", key, &count.to_be_bytes().repeat(10)).unwrap();
-            if count.is_multiple_of(500) {
-                sync(&disk.store);
-            }
-        }));
-    }
-    let grown: u64 = sizes[1..].iter().sum();
-    assert!(grown < 12_000_000, "{sizes:?}");
 }
 
 /// Reads continue while a sync is in progress. The test counts the syncs during which a hundred reads began

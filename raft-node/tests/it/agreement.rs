@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_node::status::{Phase, StopReason};
 use raft_node::{MemberChange, StartError};
 
-use crate::cluster::{Cluster, PATIENCE, idle};
+use crate::support::cluster::{Cluster, PATIENCE, idle};
 
 #[test]
 fn a_node_with_another_state_than_the_majority_stops_for_good() {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::Cluster;
+use crate::support::cluster::Cluster;
 
 /// Runs an election, writes, a power cut and a partition. Returns the trace.
 fn life(seed: u64) -> (u64, u64) {

@@ -9,9 +9,9 @@ use raft_node::{MemberChange, NodeConfig};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::counter::add;
-use crate::reads::read;
+use crate::support::cluster::{Cluster, PATIENCE, Session};
+use crate::support::counter::add;
+use crate::support::reads::read;
 
 /// Region of each node. Nodes in one region share a LAN.
 type Regions = &'static [u8];

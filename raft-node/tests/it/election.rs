@@ -1,6 +1,5 @@
 //! Tests of elections and leader changes.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,11 +10,9 @@ use raft_node::outcome::{Consistency, NodeRefusal, WriteOutcome};
 use raft_node::status::{Phase, Role, Status, StopReason};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
-use tracing::Level;
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::counter::add;
-use crate::reads;
+use crate::support::cluster::{Cluster, PATIENCE};
+use crate::support::reads;
 
 #[test]
 fn three_nodes_elect_and_commit() {
@@ -377,40 +374,6 @@ fn a_leader_that_shuts_down_hands_over_first() {
     let began = cluster.world.now();
     assert_eq!(cluster.add(next, &mut session, 1), 2);
     assert!(cluster.world.now() - began < Duration::from_millis(100));
-}
-
-#[test]
-fn nodes_that_shut_down_one_by_one_under_load_log_no_errors() {
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let errors = tracing_subscriber::fmt().with_max_level(Level::ERROR).with_writer(log.reopen().unwrap());
-    tracing::subscriber::with_default(errors.finish(), || {
-        let (cluster, _) = Cluster::three(10);
-        for number in cluster.numbers() {
-            cluster.slow_disk(number, Duration::from_millis(5));
-            let session = cluster.open(number, number.into()).id;
-            let (node, deadline) = (cluster.nodes[&number].clone(), cluster.deadline(number, PATIENCE));
-            let (reader, clock) = (node.clone(), cluster.observer.clone());
-            cluster.observer.spawn("writes", async move {
-                for sequence in 1.. {
-                    node.write(session, sequence, sequence, add("x", 1), deadline).await;
-                    clock.sleep(Duration::from_millis(1)).await;
-                }
-            });
-            let clock = cluster.observer.clone();
-            cluster.observer.spawn("reads", async move {
-                loop {
-                    let _ = reader.read(Consistency::Linearizable, deadline, |_| Ok(())).await;
-                    clock.sleep(Duration::from_millis(1)).await;
-                }
-            });
-        }
-        for number in cluster.numbers() {
-            cluster.pass(Duration::from_millis(sweep::pick(100, 500)));
-            let node = cluster.nodes[&number].clone();
-            cluster.run(async move { node.shutdown(Duration::from_secs(5)).await });
-        }
-    });
-    assert_eq!(fs::read_to_string(log.path()).unwrap(), "");
 }
 
 #[test]

@@ -6,9 +6,9 @@ use raft_node::outcome::{Consistency, NodeRefusal, WriteOutcome};
 use raft_node::status::{Phase, Role, StopReason};
 use raft_node::{NodeConfig, StartError};
 
-use crate::cluster::{Cluster, PATIENCE};
-use crate::counter;
-use crate::reads::read;
+use crate::support::cluster::{Cluster, PATIENCE};
+use crate::support::counter;
+use crate::support::reads::read;
 
 #[test]
 fn a_node_whose_disk_fails_stops_with_the_reason_and_the_others_go_on() {

@@ -6,7 +6,7 @@ use raft_node::StartError;
 use raft_node::status::{Phase, StopReason};
 use rpc_core::sim::sweep;
 
-use crate::cluster::Cluster;
+use crate::support::cluster::Cluster;
 
 #[test]
 fn all_orders_and_gaps_of_starts_give_one_cluster() {

@@ -7,7 +7,7 @@ use raft_node::status::Role;
 use raft_node::{ChangeError, MemberChange};
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
+use crate::support::cluster::{Cluster, PATIENCE, Session};
 
 /// Free space below any reserve, but not zero.
 const LITTLE: u64 = 1 << 20;

@@ -2,76 +2,22 @@
 //! value.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use raft_node::outcome::{Consistency, WriteOutcome};
 use raft_node::status::Role;
 use raft_node::{MemberChange, NodeConfig};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, Session, address};
-use crate::counter::add;
-use crate::reads::read;
-
-fn lease_reads(config: &mut NodeConfig) {
-    config.lease_reads = true;
-}
-
-/// Returns a cluster with lease reads, its leader, and a session in which the counter was set to 1.
-fn cluster(seed: u64, count: u64, configure: fn(&mut NodeConfig)) -> (Cluster, u64, Session) {
-    let (cluster, leader) = Cluster::started(seed, count, configure);
-    let mut session = cluster.open(leader, 7);
-    cluster.add(leader, &mut session, 1);
-    cluster.agree();
-    (cluster, leader, session)
-}
+use crate::support::cluster::{Cluster, PATIENCE, Session, address};
+use crate::support::leases::{cluster, lease_reads, race, read_alone};
 
 /// As [`cluster`] with three nodes. Also returns the two followers.
 fn three(seed: u64, configure: fn(&mut NodeConfig)) -> (Cluster, u64, [u64; 2], Session) {
     let (cluster, leader, session) = cluster(seed, 3, configure);
     let others = cluster.others(leader);
     (cluster, leader, others, session)
-}
-
-/// Returns the value that node `number` reads if it can answer without other nodes.
-fn read_alone(cluster: &Cluster, number: u64) -> Option<u64> {
-    let seen = read(cluster, number, Consistency::Linearizable, Duration::from_micros(50));
-    seen.ok().map(|seen| seen.value)
-}
-
-/// Result of [`race`].
-struct Race {
-    /// The write was answered.
-    is_written: bool,
-    /// Number of answered reads.
-    answered: usize,
-    /// Number of answered reads that did not include the write, although they started after its answer.
-    stale: usize,
-}
-
-/// Writes through node `writer` while reading on `reader`, until shortly after the answer to the write.
-fn race(cluster: &Cluster, writer: u64, reader: u64, session: &Session) -> Race {
-    let is_written = Arc::new(AtomicBool::new(false));
-    let (node, deadline) = (cluster.nodes[&writer].clone(), cluster.deadline(writer, PATIENCE));
-    let (id, sequence, written) = (session.id, session.sequence + 1, Arc::clone(&is_written));
-    cluster.observer.spawn("a write", async move {
-        let outcome = node.write(id, sequence, 1, add("x", 1), deadline).await;
-        written.store(matches!(outcome, WriteOutcome::Settled(_)), Ordering::Relaxed);
-    });
-    let (mut answered, mut stale) = (0, 0);
-    let (mut reads_after, end) = (0, cluster.world.now() + PATIENCE);
-    while reads_after < 5 && cluster.world.now() < end {
-        let must_see = is_written.load(Ordering::Relaxed);
-        reads_after += usize::from(must_see);
-        if let Some(value) = read_alone(cluster, reader) {
-            answered += 1;
-            stale += usize::from(must_see && value < 2);
-        }
-        cluster.pass(Duration::from_millis(10));
-    }
-    Race { is_written: is_written.load(Ordering::Relaxed), answered, stale }
 }
 
 #[test]
@@ -192,25 +138,4 @@ fn no_read_is_stale_while_leadership_is_handed_over() {
         let race = race(&cluster, successor, leader, &session);
         assert!(race.is_written && race.stale == 0, "seed {seed}: {} stale reads", race.stale);
     }
-}
-
-/// The last voter elects itself as soon as it knows that it is the only one, whatever it promised before.
-#[test]
-fn no_read_is_stale_on_a_leader_that_leaves_one_voter_alone() {
-    let mut alone = 0;
-    for step in (0..30).step_by(sweep::pick(5, 1)) {
-        let (cluster, leader, session) = cluster(113, 2, lease_reads);
-        let other = cluster.other_than(leader);
-        let (node, deadline) = (cluster.nodes[&leader].clone(), cluster.deadline(leader, PATIENCE));
-        cluster.observer.spawn("a change", async move {
-            // The change ends without an answer if the link is cut earlier.
-            let _ = node.change(MemberChange::Remove { id: leader }, deadline).await;
-        });
-        cluster.pass(Duration::from_micros(step * 1_000));
-        cluster.world.set_link(other, leader, LinkPolicy { cut: true, ..LinkPolicy::default() });
-        let race = race(&cluster, other, leader, &session);
-        assert_eq!(race.stale, 0, "step {step}");
-        alone += usize::from(race.is_written);
-    }
-    assert!(alone > 0);
 }

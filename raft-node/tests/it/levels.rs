@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, LEVEL};
+use crate::support::cluster::{Cluster, LEVEL};
 
 #[test]
 fn the_cluster_has_the_highest_level_that_every_member_supports() {

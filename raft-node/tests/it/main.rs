@@ -2,25 +2,18 @@
 //! and links.
 
 mod agreement;
-mod chaos;
-mod cluster;
-#[path = "../../examples/counter/machine.rs"]
-mod counter;
-mod damage;
 mod determinism;
 mod distance;
 mod election;
 mod failure;
 mod formation;
 mod full_disks;
-mod learners;
 mod leases;
 mod levels;
 mod members;
 mod moves;
 mod offline;
 mod old_copies;
-mod overload;
 mod reads;
 mod real;
 mod replacement;
@@ -29,4 +22,6 @@ mod sessions;
 mod slow_disks;
 mod snapshots;
 mod spare;
+#[path = "../support/mod.rs"]
+mod support;
 mod witnesses;

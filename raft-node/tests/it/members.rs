@@ -6,7 +6,7 @@ use raft_node::status::Phase;
 use raft_node::{ChangeError, MemberChange};
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, address};
+use crate::support::cluster::{Cluster, PATIENCE, address};
 
 fn change(cluster: &Cluster, number: u64, change: MemberChange) -> Result<u64, ChangeError> {
     cluster.change(number, change, PATIENCE)

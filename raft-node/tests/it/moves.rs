@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_node::resolver::REFRESH_INTERVAL;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, Names};
+use crate::support::cluster::{Cluster, Names};
 
 /// Returns the addresses of the members known to node `number`.
 fn addresses(cluster: &Cluster, number: u64) -> Vec<String> {

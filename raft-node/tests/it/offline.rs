@@ -9,8 +9,8 @@ use raft_node::offline::{self, Founded, Founder, REVISION_STEP};
 use raft_node::outcome::WriteOutcome;
 use raft_node::status::Phase;
 
-use crate::cluster::{Cluster, PATIENCE, address};
-use crate::counter::Counter;
+use crate::support::cluster::{Cluster, PATIENCE, address};
+use crate::support::counter::Counter;
 
 fn founder(number: u64) -> Founder {
     Founder { id: number, address: address(number).to_string() }

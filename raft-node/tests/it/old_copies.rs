@@ -5,7 +5,8 @@ use std::time::Duration;
 use raft_node::status::{Phase, StopReason};
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
+use crate::support::cluster::{Cluster, PATIENCE, Session};
+use crate::support::old_copies::fork_and_return;
 
 /// Returns three nodes after a few writes, and a session.
 fn three(seed: u64) -> (Cluster, u64, Session) {
@@ -204,55 +205,4 @@ fn a_member_keeps_the_writes_that_a_majority_of_older_copies_lacks() {
         let (cluster, ..) = three(seed);
         fork_and_return(cluster, 4, 1 + seed % 3 * 3);
     }
-}
-
-#[test]
-fn a_member_keeps_those_writes_though_neither_log_reaches_back_to_the_other() {
-    for seed in 180..sweep::pick(183, 192) {
-        let mut cluster = Cluster::with(seed, 3, |config| {
-            config.log.entries_max = 10;
-            config.log.entries = 2;
-        });
-        cluster.level_max = 8;
-        cluster.start_all();
-        let leader = cluster.leader();
-        let mut session = cluster.open(leader, 7);
-        for _ in 0..5 {
-            cluster.add(leader, &mut session, 1);
-        }
-        fork_and_return(cluster, 40, [0, 3, 100][seed as usize % 3]);
-    }
-}
-
-/// Puts copies back on the nodes 1 and 2 after `lost_count` writes, and lets them make `count` others before node 3
-/// returns. It must stop. The counter is 5 at first.
-fn fork_and_return(mut cluster: Cluster, lost_count: u64, count: u64) {
-    let copies = [1, 2].map(|number| (number, cluster.copy_disk(number)));
-    cluster.crash(3);
-    let write = |cluster: &Cluster, amount, count| {
-        let leader = cluster.leader();
-        let mut session = cluster.open(leader, 8);
-        for _ in 0..count {
-            cluster.add(leader, &mut session, amount);
-        }
-        cluster.pass(Duration::from_secs(2));
-    };
-    cluster.start_all();
-    write(&cluster, 100, lost_count);
-
-    cluster.crash_all();
-    for (number, copy) in copies {
-        cluster.give_disk(number, copy);
-        cluster.start(number);
-    }
-    write(&cluster, 1, count);
-    cluster.start(3);
-    cluster.until("it stops", |cluster| {
-        matches!(&cluster.status(3).phase, Phase::Stopped(StopReason::Foreign(why)) if why.contains("put back"))
-    });
-
-    cluster.crash(3);
-    let leader = cluster.leader();
-    let mut session = cluster.open(leader, 9);
-    assert_eq!(cluster.add(leader, &mut session, 0), 5 + count);
 }

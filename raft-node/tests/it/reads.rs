@@ -3,23 +3,13 @@
 use std::time::Duration;
 
 use raft_node::MemberChange;
-use raft_node::outcome::{Age, Consistency, NodeRefusal, Read, ReadError};
+use raft_node::outcome::{Age, Consistency, NodeRefusal, ReadError};
 use raft_node::status::Role;
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::counter;
-
-pub(crate) fn read(
-    cluster: &Cluster,
-    number: u64,
-    consistency: Consistency,
-    time: Duration,
-) -> Result<Read<u64>, ReadError> {
-    cluster.ask(number, time, async move |node, deadline| {
-        node.read(consistency, deadline, |rows| counter::value(rows, "x")).await
-    })
-}
+use crate::support::cluster::{Cluster, PATIENCE, Session};
+use crate::support::counter;
+use crate::support::reads::read;
 
 #[test]
 fn a_linearizable_read_on_any_node_sees_every_answered_write() {

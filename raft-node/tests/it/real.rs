@@ -4,71 +4,17 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use raft_node::config::LogRetention;
-use raft_node::disk::real;
 use raft_node::machine::{ApplyContext, Rows, StateMachine};
 use raft_node::outcome::{Consistency, OpenOutcome, WriteOutcome};
-use raft_node::resolver::NameCache;
 use raft_node::status::StopReason;
-use raft_node::{Boot, Node, NodeConfig};
-use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
-use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 
-use crate::counter::{self, Counter, add};
-
-/// Small, so that a test of a few seconds fills it often.
-const JOURNAL_SIZE: u64 = 1 << 20;
-
-struct Running<S: StateMachine> {
-    node: Node<S>,
-    peer: Peer,
-}
-
-async fn start<S: StateMachine>(
-    machine: S,
-    runtime: &Runtime,
-    folder: &Path,
-    id: u64,
-    addresses: &[impl ToString],
-    socket: UdpSocket,
-    configure: fn(&mut NodeConfig),
-) -> Running<S> {
-    let members = (1..).zip(addresses.iter().map(ToString::to_string)).collect();
-    let closed = runtime.now() + Duration::from_secs(20);
-    let disk = loop {
-        match real::open_with(&folder.join(id.to_string()), JOURNAL_SIZE) {
-            // The previous node in this process keeps the folder locked until its last task has ended.
-            Err(real::OpenError::InUse { .. }) if runtime.now() < closed => {
-                runtime.sleep(Duration::from_millis(1)).await;
-            }
-            opened => break opened.expect("the folder can be opened"),
-        }
-    };
-    let mut config = NodeConfig::new(id, members);
-    configure(&mut config);
-    let boot = Boot::open(runtime.clone(), disk, Arc::new(machine), config).await.expect("the node opens");
-    let builder = Peer::builder(runtime.clone()).services(boot.services());
-    let peer = builder.start_insecure(socket).expect("method names differ");
-    Running {
-        node: boot.start(peer.clone(), Arc::new(NameCache::new(runtime.clone(), peer.local_addr()))),
-        peer,
-    }
-}
-
-/// Runs `test` with a real clock and an empty folder.
-fn on_this_machine(test: impl AsyncFnOnce(Runtime, &Path)) {
-    let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let runtime = system::runtime(tokio.handle().clone());
-    let folder = tempfile::tempdir().expect("a folder");
-    tokio.block_on(runtime.clone().enter(test(runtime, folder.path())));
-}
+use crate::support::counter::{self, Counter, add};
+use crate::support::real::{Running, address, on_this_machine, start};
 
 #[test]
 fn three_nodes_on_loopback_commit_restart_and_still_know_it() {
@@ -161,57 +107,4 @@ fn a_node_ends_with_the_name_of_the_task_that_panicked() {
         assert_eq!(reason, "the task `raft` panicked: a broken machine");
         peer.close().await;
     });
-}
-
-/// Writes 128 MB of entries over 80 kB of state. Without purges that would take 240 MB, so log, journal,
-/// database and snapshots must free unused space.
-#[test]
-fn the_folder_stays_as_it_is_however_much_is_written() {
-    const CLIENTS: usize = 40;
-    const WRITES: u64 = 800;
-    on_this_machine(async |runtime: Runtime, folder: &Path| {
-        let socket = UdpSocket::bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("a port");
-        let addresses = [address(&socket)];
-        let configure = |config: &mut NodeConfig| {
-            config.log = LogRetention { entries: 100, entries_max: 1_000, bytes_max: 4 << 20 };
-        };
-        let Running { node, peer } = start(Counter, &runtime, folder, 1, &addresses, socket, configure).await;
-        let deadline = runtime.now() + Duration::from_secs(120);
-        let clients = (0..CLIENTS).map(|client| {
-            let node = node.clone();
-            async move {
-                let OpenOutcome::Opened { session } = node.open_session(client as u128, deadline).await
-                else {
-                    panic!("not opened")
-                };
-                let name = format!("{:04000}", client % 20);
-                for sequence in 1..=WRITES {
-                    let outcome = node.write(session, sequence, sequence, add(&name, 1), deadline).await;
-                    assert!(matches!(outcome, WriteOutcome::Settled(_)), "{outcome:?}");
-                }
-            }
-        });
-        join_all(clients).await;
-        let size = size_of(&folder.join("1"));
-        assert!(size < 100_000_000, "{size} bytes");
-        node.shutdown(Duration::from_secs(5)).await;
-        peer.close().await;
-    });
-}
-
-/// Returns the size of all files below `folder` in bytes, except for the ballast file.
-fn size_of(folder: &Path) -> u64 {
-    let entries = std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry"));
-    let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => size_of(&entry.path()),
-        Ok(metadata) if entry.file_name() != "BALLAST" => metadata.len(),
-        // Files of the database may be removed in the meantime.
-        Ok(_) | Err(_) => 0,
-    };
-    entries.map(size).sum()
-}
-
-fn address(socket: &UdpSocket) -> SocketAddr {
-    use rpc_core::driver::DatagramSocket;
-    socket.local_addr()
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_node::status::{Phase, Role};
 use raft_node::{ChangeError, MemberChange};
 
-use crate::cluster::{Cluster, PATIENCE, address};
+use crate::support::cluster::{Cluster, PATIENCE, address};
 
 #[test]
 fn a_wiped_node_neither_votes_nor_appends_until_it_is_replaced() {

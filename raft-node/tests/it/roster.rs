@@ -7,7 +7,7 @@ use raft_node::status::{Phase, Role};
 use raft_node::{ChangeError, MemberChange, NodeConfig, Profile, RosterChange, RosterError, RosterMember};
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, address};
+use crate::support::cluster::{Cluster, PATIENCE, address};
 
 const LONG: Duration = Duration::from_secs(5);
 

@@ -2,20 +2,14 @@
 
 use std::time::Duration;
 
-use raft_node::command::{Record, Verdict};
+use raft_node::command::Verdict;
 use raft_node::outcome::{CloseOutcome, NodeRefusal, OpenOutcome, WriteOutcome};
 use raft_node::status::{SessionTable, SessionsEnded};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, idle, value};
-
-fn settled(outcome: WriteOutcome) -> Record {
-    match outcome {
-        WriteOutcome::Settled(record) => record,
-        other => panic!("not settled: {other:?}"),
-    }
-}
+use crate::support::cluster::{Cluster, PATIENCE, value};
+use crate::support::sessions::{open_for_client, settled, with_room};
 
 #[test]
 fn a_follower_forwards() {
@@ -129,7 +123,7 @@ fn a_follower_whose_leader_dies_finds_out_what_became_of_its_write() {
         let session = cluster.open(leader, 7).id;
         let follower = cluster.other_than(leader);
         let (node, deadline) = (cluster.nodes[&follower].clone(), cluster.deadline(follower, PATIENCE));
-        let body = crate::counter::add("x", 5);
+        let body = crate::support::counter::add("x", 5);
         let (sender, answer) = tokio::sync::oneshot::channel();
         cluster.observer.spawn("write", async move {
             let _ = sender.send(node.write(session, 1, 1, body, deadline).await);
@@ -154,30 +148,12 @@ fn limits_refuse_before_proposing() {
     });
     assert_eq!(outcome, WriteOutcome::Refused(NodeRefusal::TooLarge { size: 101, max: 100 }));
     let outcomes = cluster.ask(leader, PATIENCE, async move |node, deadline| {
-        let first = node.write(session, 1, 1, crate::counter::add("x", 1), deadline);
-        let second = node.write(session, 2, 1, crate::counter::add("x", 1), deadline);
+        let first = node.write(session, 1, 1, crate::support::counter::add("x", 1), deadline);
+        let second = node.write(session, 2, 1, crate::support::counter::add("x", 1), deadline);
         futures_util::future::join(first, second).await
     });
     assert!(matches!(outcomes.0, WriteOutcome::Settled(_)), "{outcomes:?}");
     assert_eq!(outcomes.1, WriteOutcome::Refused(NodeRefusal::Busy));
-}
-
-#[test]
-fn unused_sessions_expire_by_log_time_on_all_nodes() {
-    let (cluster, leader) = Cluster::started(62, 3, idle);
-    let (used, unused) = (cluster.open(leader, 7).id, cluster.open(leader, 8).id);
-    for _ in 0..2 {
-        // Slightly more than half a session lifetime of 24 hours, by the wall clocks that leaders write into
-        // the log.
-        for number in cluster.numbers() {
-            cluster.world.jump_wall_clock(number, 13 * 60 * 60 * 1_000);
-        }
-        settled(cluster.write(leader, used, 1, 5, PATIENCE));
-    }
-    cluster.pass(Duration::from_secs(61));
-    assert_eq!(cluster.write(leader, unused, 1, 5, PATIENCE), WriteOutcome::SessionExpired);
-    assert_eq!(value(&settled(cluster.write(leader, used, 2, 5, PATIENCE))), 10);
-    cluster.agree();
 }
 
 #[test]
@@ -186,58 +162,6 @@ fn a_node_outside_any_cluster_refuses() {
     cluster.start(1);
     let outcome = cluster.ask(1, Duration::from_secs(1), async |node, at| node.open_session(1, at).await);
     assert_eq!(outcome, OpenOutcome::Refused(NodeRefusal::NotMember));
-}
-
-/// Creates three nodes with space for `sessions_max` sessions. Also returns the leader.
-fn with_room(seed: u64, sessions_max: usize) -> (Cluster, u64) {
-    let mut cluster = Cluster::with(seed, 3, idle);
-    cluster.sessions_max = sessions_max;
-    cluster.start_all();
-    let leader = cluster.leader();
-    (cluster, leader)
-}
-
-/// Opens a session as a server does for a client. Returns its id and its lifetime in minutes.
-fn open_for_client(cluster: &Cluster, number: u64, nonce: u128) -> Option<(u64, u64)> {
-    let (opened, lifetime) = cluster.ask(number, PATIENCE, async move |node, deadline| {
-        node.open_session_with_lifetime(nonce, deadline).await
-    });
-    match opened {
-        OpenOutcome::Opened { session } => Some((session, lifetime.as_secs() / 60)),
-        OpenOutcome::SessionsFull => None,
-        other => panic!("{other:?}"),
-    }
-}
-
-#[test]
-fn a_table_that_fills_up_gives_places_back_when_their_stated_time_is_over() {
-    let (cluster, leader) = with_room(64, 20);
-    let opened: Vec<_> = (0..20).map(|nonce| open_for_client(&cluster, leader, nonce).unwrap()).collect();
-    let lives: Vec<u64> = opened.iter().map(|(_, minutes)| *minutes).collect();
-    assert_eq!(lives, [[1_440; 10].as_slice(), &[60; 5], &[10; 3], &[1; 2]].concat());
-    let began = cluster.world.now();
-    assert_eq!(open_for_client(&cluster, leader, 20), None);
-    assert!(cluster.world.now() - began < Duration::from_millis(100), "refused at once");
-    assert_eq!(
-        open_for_client(&cluster, leader, 19),
-        Some(opened[19]),
-        "asked again, it is the same session"
-    );
-
-    let [abandoned, used] = [opened[18].0, opened[19].0];
-    cluster.pass(Duration::from_secs(40));
-    settled(cluster.write(leader, used, 1, 5, PATIENCE));
-    // The wall clocks of the leaders have no effect.
-    for number in cluster.numbers() {
-        cluster.world.jump_wall_clock(number, 5 * 60 * 60 * 1_000);
-    }
-    cluster.pass(Duration::from_secs(30));
-    assert_eq!(cluster.status(leader).sessions, 19);
-    assert_eq!(cluster.write(leader, abandoned, 1, 5, PATIENCE), WriteOutcome::SessionExpired);
-    assert_eq!(value(&settled(cluster.write(leader, used, 2, 5, PATIENCE))), 10);
-    let (_, minutes) = open_for_client(&cluster, leader, 21).unwrap();
-    assert_eq!(minutes, 1);
-    cluster.agree();
 }
 
 #[test]

@@ -5,15 +5,10 @@ use std::time::Duration;
 
 use raft_node::MemberChange;
 use raft_node::config::SYNC_TIME_MAX;
-use raft_node::status::Role;
 use rpc_core::sim::sweep;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
-
-/// Sync times of a disk that is busy, of one that is about to fail, and the longest supported one.
-const SYNC_TIMES: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(400), SYNC_TIME_MAX];
-/// Time of a write besides syncs.
-const REST: Duration = Duration::from_millis(5);
+use crate::support::cluster::{Cluster, PATIENCE};
+use crate::support::slow_disks::{SYNC_TIMES, keeps_writing};
 
 #[test]
 fn followers_with_busy_disks_keep_their_leader() {
@@ -37,18 +32,6 @@ fn slow_followers(sync_time: Duration) {
         cluster.slow_disk(follower, sync_time);
     }
     keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(sweep::pick(15, 300)));
-}
-
-#[test]
-fn a_slow_follower_keeps_the_leader_while_the_other_one_is_down() {
-    for sync_time in SYNC_TIMES {
-        let (mut cluster, leader) = Cluster::three(2);
-        let mut session = cluster.open(leader, 7);
-        let [slow, down] = cluster.others(leader);
-        cluster.slow_disk(slow, sync_time);
-        cluster.crash(down);
-        keeps_writing(&cluster, leader, &mut session, sync_time, Duration::from_secs(sweep::pick(10, 60)));
-    }
 }
 
 #[test]
@@ -118,26 +101,4 @@ fn a_leader_with_a_stalled_disk_hands_over_and_still_forwards_writes() {
         cluster.until("the node is ready again", |cluster| cluster.status(leader).is_ready());
         cluster.agree();
     }
-}
-
-/// Writes through the leader, once per second for this time. Each write may wait for one sync that began
-/// before it, and for its own. The leader must stay in its term.
-fn keeps_writing(
-    cluster: &Cluster,
-    leader: u64,
-    session: &mut Session,
-    sync_time: Duration,
-    lasts: Duration,
-) {
-    let term = cluster.status(leader).vote.term;
-    let begun = cluster.world.now();
-    while cluster.world.now() - begun < lasts {
-        let called = cluster.world.now();
-        cluster.add(leader, session, 1);
-        let took = cluster.world.now() - called;
-        assert!(took <= sync_time * 2 + REST, "syncs of {sync_time:?}: a write took {took:?}");
-        cluster.pass(Duration::from_secs(1));
-    }
-    let status = cluster.status(leader);
-    assert_eq!((status.role, status.vote.term), (Role::Leader, term), "syncs of {sync_time:?}");
 }

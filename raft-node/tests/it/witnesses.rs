@@ -6,8 +6,8 @@ use raft_node::MemberChange;
 use raft_node::outcome::Consistency;
 use rpc_core::driver::fault::LinkPolicy;
 
-use crate::cluster::{Cluster, PATIENCE, Session};
-use crate::reads::read;
+use crate::support::cluster::{Cluster, PATIENCE, Session};
+use crate::support::reads::read;
 
 /// Time of a message in one direction.
 const WAY: Duration = Duration::from_millis(2);

@@ -1,11 +1,19 @@
 //! Operators who search for flows and cancel them, and programs that start flows of other programs.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::*;
-use kv_client::api::Attach;
-use kv_client::flows::{FlowFilter, FlowState, FlowStatus, FoundFlow, OperateError};
+use bytes::Bytes;
+use kv_client::api::{Attach, Operation, Transaction};
+use kv_client::flows::{
+    DATA_SIZE_MAX, Flow, FlowError, FlowFilter, FlowOutcome, FlowState, FlowStatus, Flows, FoundFlow,
+    OperateError, Settings, Stuck,
+};
+use kv_client::{Client, TTL_DEFAULT};
 use rpc_core::rpc::codec;
+
+use super::INNER;
+use crate::support::flows::{SECOND, Simulation, TRIP, simulate};
 
 /// Returns the ids of the flows that a filter selects.
 async fn found(flows: &Flows, filter: FlowFilter) -> Vec<String> {

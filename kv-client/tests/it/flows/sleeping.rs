@@ -1,9 +1,14 @@
 //! Flows that sleep.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::*;
-use kv_client::flows::{FlowFilter, FlowStatus};
+use kv_client::flows::{FlowFilter, FlowOutcome, FlowStatus, Flows};
+use kv_client::{Client, TTL_DEFAULT};
+
+use crate::support::flows::{SECOND, Simulation, TRIP, simulate};
+use crate::support::played::CLIENT;
 
 /// Time of the sleeps. It is much longer than a worker keeps such a flow.
 const NAP: Duration = Duration::from_secs(60);

@@ -1,52 +1,16 @@
 //! Flows that wait for keys, and for other flows.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use super::*;
-use kv_client::api::Attach;
-use kv_client::flows::{FlowState, FlowStatus};
+use kv_client::TTL_DEFAULT;
+use kv_client::api::{Attach, Operation, Transaction};
+use kv_client::flows::{Flow, FlowOutcome, FlowState, FlowStatus, Flows, Stuck};
 use rpc_core::rpc::codec;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
-
-impl Simulation {
-    /// Returns the lease of the claim of a flow, if no worker has the flow while it waits.
-    fn parked(&self, id: &str) -> Option<u64> {
-        let claim = self.table.lock().keyspace.present.get(format!("flows/claims/{id}").as_bytes())?.clone();
-        claim.lease.filter(|_| claim.value.is_some_and(|step| !step.is_empty()))
-    }
-
-    async fn until_parked(&self, id: &str) {
-        self.until(|| self.parked(id).is_some()).await;
-    }
-
-    /// Serves a function that pays, and waits for the key `permits/COUNT`. It holds a part of `memory` meanwhile.
-    fn serve_permit(&self, client: &Client, memory: &Arc<()>) -> Flows {
-        let memory = Arc::clone(memory);
-        self.serve(Flows::new(client), move |sim, flow, count| {
-            let memory = Arc::clone(&memory);
-            async move {
-                flow.step("pay", |once| sim.call("pay", once, Ok(1)))
-                    .undo(|once, _| sim.call("refund", once, Ok(0)))
-                    .await?;
-                let permit = flow.wait_for("permit", format!("permits/{count}")).await;
-                drop(memory);
-                Ok(permit.len() as u32)
-            }
-        })
-    }
-
-    /// Returns the outcome of a flow, which must end within a second.
-    async fn ends_at_once(&self, flows: &Flows, id: &str, count: u32) -> FlowOutcome<u32, String> {
-        let outcome = self.clock.timeout(SECOND, flows.run(TRIP, id, count)).await;
-        outcome.unwrap_or_else(|_| panic!("{id} does not end: {:?}", self.keys())).unwrap()
-    }
-}
-
-async fn permit(client: &Client, number: u32) {
-    client.put(format!("permits/{number}"), "yes").await.committed().unwrap();
-}
+use super::{INNER, far};
+use crate::support::flows::waiting::{HOUR, MINUTE, permit};
+use crate::support::flows::{SECOND, TRIP, simulate};
+use crate::support::played::CLIENT;
 
 /// Waits for the key `permits/COUNT`.
 async fn inner(flow: Flow, count: u32) -> Result<u32, String> {
@@ -150,27 +114,6 @@ fn a_key_whose_change_is_no_longer_kept_is_not_missed() {
     });
 }
 
-/// There are more keys than a worker has watches, and more flows for one key than a transaction wakes.
-#[test]
-fn many_flows_that_wait_share_a_lease_and_each_wakes_for_its_key() {
-    simulate(444, async |sim, [client, other]| {
-        let flows = sim.serve_permit(&client, &Arc::new(()));
-        sim.clock.sleep(SECOND).await;
-        let waiting: Vec<_> = (0..100).map(|number| (format!("t{number}"), number.min(30))).collect();
-        gather::all(waiting.iter().map(|(id, key)| flows.start(TRIP, id, *key)).collect::<Vec<_>>()).await;
-        sim.until(|| waiting.iter().all(|(id, _)| sim.parked(id).is_some())).await;
-        let leases: BTreeSet<_> = waiting.iter().map(|(id, _)| sim.parked(id)).collect();
-        assert_eq!(leases.len(), 1);
-        for (id, key) in &waiting {
-            if *key < 30 || id == "t30" {
-                assert!(sim.parked(id).is_some(), "{id}");
-                permit(&other, *key).await;
-            }
-            assert_eq!(sim.ends_at_once(&flows, id, *key).await, FlowOutcome::Done(3));
-        }
-    });
-}
-
 #[test]
 fn a_flow_that_waits_is_cancelled_at_once_and_its_wait_is_removed_later() {
     simulate(445, async |sim, [client, other]| {
@@ -185,35 +128,6 @@ fn a_flow_that_waits_is_cancelled_at_once_and_its_wait_is_removed_later() {
         sim.clock.sleep(2 * HOUR).await;
         assert!(flows.list().await.unwrap().is_empty());
         assert_eq!(sim.keys(), ["flows/ended/t1"]);
-    });
-}
-
-/// The count is the time of the sleep in seconds. The long one ends after the lease of the wait.
-#[test]
-fn of_a_key_and_a_sleep_the_first_one_wakes_the_flow() {
-    simulate(446, async |sim, [client, other]| {
-        let flows = sim.serve(Flows::new(&client), async |_, flow, count| {
-            tokio::select! {
-                biased;
-                _ = flow.wait_for("permit", format!("permits/{count}")) => Ok(1),
-                () = flow.sleep("limit", count * SECOND) => Ok(0),
-            }
-        });
-        for count in [20, 21, 9_000] {
-            flows.start(TRIP, format!("t{count}"), count).await.unwrap();
-        }
-        sim.clock.sleep(10 * SECOND).await;
-        assert!(["t20", "t21", "t9000"].iter().all(|id| sim.parked(id).is_some()));
-        permit(&other, 21).await;
-        assert_eq!(sim.ends_at_once(&flows, "t21", 21).await, FlowOutcome::Done(1));
-        sim.clock.sleep(12 * SECOND).await;
-        assert_eq!(sim.ends_at_once(&flows, "t20", 20).await, FlowOutcome::Done(0));
-
-        let first = sim.parked("t9000");
-        sim.clock.sleep(HOUR + 5 * MINUTE).await;
-        assert!(sim.parked("t9000").is_some_and(|lease| Some(lease) != first), "it waits again");
-        permit(&other, 9_000).await;
-        assert_eq!(sim.ends_at_once(&flows, "t9000", 9_000).await, FlowOutcome::Done(1));
     });
 }
 

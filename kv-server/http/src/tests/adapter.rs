@@ -2,7 +2,7 @@
 
 #![allow(deprecated, reason = "these are the tests of the deprecated items")]
 
-#[path = "../../../../kv-client/tests/it/keyspace.rs"]
+#[path = "../../../../kv-client/tests/support/keyspace.rs"]
 mod keyspace;
 mod memory;
 mod status;

@@ -20,22 +20,22 @@ use super::{Port, Tasks};
 
 /// Connection of a client.
 #[derive(Clone)]
-pub(super) struct GrpcClient {
+pub(crate) struct GrpcClient {
     /// Name by which the client calls the port.
-    pub(super) authority: String,
+    pub(crate) authority: String,
     requests: SendRequest<Body>,
     metadata: Vec<(&'static str, &'static str)>,
 }
 
 /// Status of a request that failed: its code and its text.
-pub(super) type Failure = (u32, String);
+pub(crate) type Failure = (u32, String);
 
 impl GrpcClient {
-    pub(super) async fn new(port: &Port) -> Self {
+    pub(crate) async fn new(port: &Port) -> Self {
         Self::over(&port.runtime, port.connect().await, port.address()).await
     }
 
-    pub(super) async fn over(
+    pub(crate) async fn over(
         runtime: &Runtime,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: SocketAddr,
@@ -44,7 +44,7 @@ impl GrpcClient {
     }
 
     /// Connects a client that has room for `window` bytes of each answer until it reads them. `None` is hyper's default.
-    pub(super) async fn with_window(
+    pub(crate) async fn with_window(
         runtime: &Runtime,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: SocketAddr,
@@ -60,14 +60,14 @@ impl GrpcClient {
     }
 
     /// Sends metadata with each request.
-    pub(super) fn with(&self, name: &'static str, value: &'static str) -> Self {
+    pub(crate) fn with(&self, name: &'static str, value: &'static str) -> Self {
         let mut client = self.clone();
         client.metadata.push((name, value));
         client
     }
 
     /// Sends a body, and returns once the headers of the answer have arrived.
-    pub(super) async fn send(&self, method: &str, body: Body) -> Response<Incoming> {
+    pub(crate) async fn send(&self, method: &str, body: Body) -> Response<Incoming> {
         let uri = format!("http://{}/{method}", self.authority);
         let request = Request::post(uri).header("content-type", "application/grpc").header("te", "trailers");
         let request =
@@ -78,7 +78,7 @@ impl GrpcClient {
     }
 
     /// Performs a request with one answer.
-    pub(super) async fn call<A: prost::Message + Default>(
+    pub(crate) async fn call<A: prost::Message + Default>(
         &self,
         method: &str,
         request: &impl prost::Message,
@@ -91,7 +91,7 @@ impl GrpcClient {
     }
 
     /// Begins a stream of requests. The first one is sent at once, as most servers wait for it.
-    pub(super) async fn open<Q: prost::Message + 'static>(
+    pub(crate) async fn open<Q: prost::Message + 'static>(
         &self,
         method: &str,
         first: &Q,
@@ -107,16 +107,16 @@ impl GrpcClient {
 }
 
 /// Requests of a stream. It ends when they are dropped.
-pub(super) struct Requests(mpsc::UnboundedSender<Bytes>);
+pub(crate) struct Requests(mpsc::UnboundedSender<Bytes>);
 
 impl Requests {
-    pub(super) fn send(&self, request: &impl prost::Message) {
+    pub(crate) fn send(&self, request: &impl prost::Message) {
         self.0.send(frame(request)).unwrap();
     }
 }
 
 /// Returns the frame of a message.
-pub(super) fn frame(message: &impl prost::Message) -> Bytes {
+pub(crate) fn frame(message: &impl prost::Message) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_u8(0);
     frame.put_u32(message.encoded_len() as u32);
@@ -125,7 +125,7 @@ pub(super) fn frame(message: &impl prost::Message) -> Bytes {
 }
 
 /// Answers of a request.
-pub(super) struct Received {
+pub(crate) struct Received {
     body: Incoming,
     buffer: BytesMut,
     /// Headers, and then trailers.
@@ -133,7 +133,7 @@ pub(super) struct Received {
 }
 
 impl Received {
-    pub(super) fn new(response: Response<Incoming>) -> Self {
+    pub(crate) fn new(response: Response<Incoming>) -> Self {
         assert_eq!(
             (response.status().as_u16(), &response.headers()["content-type"]),
             (200, &"application/grpc".parse().unwrap())
@@ -143,7 +143,7 @@ impl Received {
     }
 
     /// Returns the next answer; `None` at the end.
-    pub(super) async fn next<A: prost::Message + Default>(&mut self) -> Option<A> {
+    pub(crate) async fn next<A: prost::Message + Default>(&mut self) -> Option<A> {
         loop {
             if let [0, a, b, c, d, rest @ ..] = &self.buffer[..] {
                 let size = u32::from_be_bytes([*a, *b, *c, *d]) as usize;
@@ -161,7 +161,7 @@ impl Received {
     }
 
     /// Returns the status after the last answer.
-    pub(super) async fn end(mut self) -> Result<(), Failure> {
+    pub(crate) async fn end(mut self) -> Result<(), Failure> {
         assert_eq!(self.next::<()>().await, None);
         assert!(self.buffer.is_empty());
         let header = |name: &str| self.headers.get(name).map_or("", |value| value.to_str().unwrap());

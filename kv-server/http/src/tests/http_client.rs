@@ -19,51 +19,51 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::Port;
 
 /// Complete answer.
-pub(super) struct HttpAnswer {
-    pub(super) status: StatusCode,
+pub(crate) struct HttpAnswer {
+    pub(crate) status: StatusCode,
     headers: HeaderMap,
     body: Bytes,
 }
 
 impl HttpAnswer {
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_slice(&self.body).unwrap_or_else(|error| panic!("{error}: {:?}", self.body))
     }
 
-    pub(super) fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         std::str::from_utf8(&self.body).unwrap()
     }
 
-    pub(super) fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 }
 
 /// Connection of a client.
-pub(super) struct Client {
+pub(crate) struct Client {
     address: SocketAddr,
-    pub(super) requests: SendRequest<Body>,
+    pub(crate) requests: SendRequest<Body>,
 }
 
 impl Port {
-    pub(super) async fn client(&self) -> Client {
+    pub(crate) async fn client(&self) -> Client {
         Client::over(&self.runtime, self.connect().await, self.address()).await
     }
 
     /// Sends a request to etcd's API, and returns the status and the JSON of the answer.
-    pub(super) async fn etcd(&self, path: &str, body: &str) -> (u16, Value) {
+    pub(crate) async fn etcd(&self, path: &str, body: &str) -> (u16, Value) {
         let answer = self.client().await.send("POST", path, &[], body).await;
         (answer.status.as_u16(), answer.json())
     }
 
     /// Sends a request without headers.
-    pub(super) async fn plain(&self, method: &str, path: &str, body: &str) -> HttpAnswer {
+    pub(crate) async fn plain(&self, method: &str, path: &str, body: &str) -> HttpAnswer {
         self.client().await.send(method, path, &[], body).await
     }
 }
 
 impl Client {
-    pub(super) async fn over(
+    pub(crate) async fn over(
         runtime: &Runtime,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         address: SocketAddr,
@@ -73,7 +73,7 @@ impl Client {
         Self { address, requests }
     }
 
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &mut self,
         method: &str,
         path: &str,
@@ -88,7 +88,7 @@ impl Client {
     }
 
     /// Sends a request and returns once the headers of the answer have arrived.
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         &mut self,
         method: &str,
         path: &str,
@@ -103,7 +103,7 @@ impl Client {
 }
 
 /// Body of a request.
-pub(super) enum Body {
+pub(crate) enum Body {
     /// Bytes that are not sent yet. The request announces their length.
     Whole(Bytes),
     Parts(BoxStream<'static, io::Result<Bytes>>),
@@ -140,32 +140,32 @@ impl hyper::body::Body for Body {
 }
 
 /// Creates the body of a request whose parts are sent one by one.
-pub(super) fn body_of(messages: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
+pub(crate) fn body_of(messages: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> Body {
     Body::Parts(messages.boxed())
 }
 
-pub(super) async fn next_frame(body: &mut Incoming) -> Option<Frame<Bytes>> {
+pub(crate) async fn next_frame(body: &mut Incoming) -> Option<Frame<Bytes>> {
     let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await?;
     Some(frame.unwrap())
 }
 
 /// Lines of an answer that is still being sent.
-pub(super) struct Lines {
+pub(crate) struct Lines {
     body: Incoming,
     buffer: BytesMut,
 }
 
 impl Lines {
-    pub(super) fn new(body: Incoming) -> Self {
+    pub(crate) fn new(body: Incoming) -> Self {
         Self { body, buffer: BytesMut::new() }
     }
 
-    pub(super) async fn part(&mut self) -> Option<Bytes> {
+    pub(crate) async fn part(&mut self) -> Option<Bytes> {
         Some(next_frame(&mut self.body).await?.into_data().unwrap())
     }
 
     /// Returns the next line as JSON; `None` at the end.
-    pub(super) async fn next(&mut self) -> Option<Value> {
+    pub(crate) async fn next(&mut self) -> Option<Value> {
         let mut searched = 0;
         loop {
             if let Some(length) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
@@ -177,7 +177,7 @@ impl Lines {
         }
     }
 
-    pub(super) async fn rest(mut self) -> Bytes {
+    pub(crate) async fn rest(mut self) -> Bytes {
         while let Some(part) = self.part().await {
             self.buffer.extend_from_slice(&part);
         }

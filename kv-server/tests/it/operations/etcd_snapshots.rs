@@ -13,9 +13,9 @@ use kv_etcd_file::{Reader, Role, User, UserOptions, Writer};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-use crate::http::{request, request_with};
-use crate::http_users::change;
-use crate::process::{Client, DEADLINE, address, free_ports, offline, single};
+use crate::support::http::{request, request_with};
+use crate::support::http_users::change;
+use crate::support::process::{Client, DEADLINE, address, free_ports, offline, single};
 
 /// Hash of the password `U*U` by bcrypt, with the cost 5.
 const BCRYPT: &str = "$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW";

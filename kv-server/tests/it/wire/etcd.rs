@@ -5,7 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use kv_port::{Node, RequestContext};
 use serde_json::{Value, json};
 
-use super::{Port, SECOND, half_page, on_leader_of_three, on_port, on_port_with};
+use super::half_page;
+use crate::support::wire::{Port, SECOND, on_leader_of_three, on_port, on_port_with};
 
 /// The example in etcd's documentation.
 #[test]

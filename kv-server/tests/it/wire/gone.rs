@@ -4,8 +4,8 @@ use bytes::Bytes;
 use kv_http::testing::message::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::grpc_client::GrpcClient;
-use super::{Port, on_port};
+use crate::support::wire::grpc_client::GrpcClient;
+use crate::support::wire::{Port, on_port};
 
 /// Waits until the port has this number of watches.
 async fn has_watches(port: &Port, count: usize) {

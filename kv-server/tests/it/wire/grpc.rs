@@ -9,32 +9,21 @@ use kv_http::testing::message::{
     LeaseResponse, LeasesResponse, LockRequest, LockResponse, Member, MemberAddRequest, MemberAddResponse,
     MemberListResponse, MemberRequest, MoveLeaderRequest, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RangeStreamResponse, RequestOp, StatusResponse, TxnRequest, TxnResponse, UnlockRequest,
-    WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
+    WatchCancelRequest, WatchCreateRequest, WatchRequest,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::grpc_client::{Failure, GrpcClient, Received, frame};
-use super::http_client::body_of;
-use super::{JOINER, Port, SECOND, on_leader_of_three, on_port, on_port_with};
-use crate::cluster::{ALL, address};
+use crate::support::cluster::{ALL, address};
+use crate::support::wire::grpc::{WATCH, call, create, keys, next, put, watch_of};
+use crate::support::wire::grpc_client::{Failure, GrpcClient, Received, frame};
+use crate::support::wire::http_client::body_of;
+use crate::support::wire::{JOINER, Port, SECOND, on_leader_of_three, on_port, on_port_with};
 
 const KV: &str = "etcdserverpb.KV";
 
 fn range(key: &'static str, range_end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() }
-}
-
-fn put(key: &'static str, value: &'static str) -> PutRequest {
-    PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }
-}
-
-async fn call<A: prost::Message + Default>(
-    client: &GrpcClient,
-    method: &str,
-    request: &impl prost::Message,
-) -> Result<A, Failure> {
-    client.call(&format!("etcdserverpb.{method}"), request).await
 }
 
 async fn refused(client: &GrpcClient, method: &str, request: &impl prost::Message) -> Failure {
@@ -357,24 +346,6 @@ fn leases_are_granted_extended_and_revoked() {
     });
 }
 
-fn create(watch: WatchCreateRequest) -> WatchRequest {
-    WatchRequest { create_request: Some(watch), ..WatchRequest::default() }
-}
-
-fn watch_of(key: &'static str) -> WatchCreateRequest {
-    WatchCreateRequest { key: key.into(), ..WatchCreateRequest::default() }
-}
-
-const WATCH: &str = "etcdserverpb.Watch/Watch";
-
-async fn next(answers: &mut Received) -> WatchResponse {
-    answers.next().await.unwrap()
-}
-
-fn keys(response: &WatchResponse) -> Vec<&[u8]> {
-    response.events.iter().map(|event| event.kv.as_ref().unwrap().key.as_ref()).collect()
-}
-
 #[test]
 fn one_stream_has_several_watches() {
     on_port(async |port: Port| {
@@ -392,23 +363,6 @@ fn one_stream_has_several_watches() {
         assert!(next(&mut answers).await.canceled);
         port.stop.send(()).unwrap();
         assert_eq!(answers.end().await, Err((14, "etcdserver: server stopped".to_owned())));
-    });
-}
-
-/// The client for Go sends each request in a frame of its own. HTTP/2 ends connections with too many small ones
-/// that wait.
-#[test]
-fn one_stream_opens_thousands_of_watches_at_once() {
-    on_port(async |port: Port| {
-        let client = GrpcClient::new(&port).await;
-        let (requests, mut answers) = client.open(WATCH, &create(watch_of("a"))).await;
-        for _ in 1..5_000 {
-            requests.send(&create(watch_of("a")));
-        }
-        for watch_id in 0..5_000 {
-            let created = next(&mut answers).await;
-            assert_eq!((created.created, created.watch_id), (true, watch_id));
-        }
     });
 }
 
@@ -548,23 +502,5 @@ fn the_lead_is_not_moved_to_a_dead_member() {
         port.cluster.crash(3);
         let refusal = refused(&client, "Maintenance/MoveLeader", &MoveLeaderRequest { target_id: 3 }).await;
         assert_eq!(refusal, (9, format!("etcdserver: no node answers at {}", address(3))));
-    });
-}
-
-/// Programs open a stream for each kind of metadata. An apiserver has hundreds of watches.
-#[test]
-fn one_connection_has_many_streams() {
-    on_port(async |port: Port| {
-        let client = GrpcClient::new(&port).await;
-        let mut open = Vec::new();
-        for _ in 0..600 {
-            let (requests, mut answers) = client.open(WATCH, &create(watch_of("a"))).await;
-            next(&mut answers).await;
-            open.push((requests, answers));
-        }
-        let _: PutResponse = call(&client, "KV/Put", &put("a", "1")).await.unwrap();
-        for (_, answers) in &mut open {
-            assert_eq!(keys(&next(answers).await), [b"a"]);
-        }
     });
 }

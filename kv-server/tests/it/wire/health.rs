@@ -1,7 +1,7 @@
 //! Probes of health.
 
-use super::{Port, on_leader_of_three, on_port};
-use crate::cluster::{Cluster, on_cluster};
+use crate::support::cluster::{Cluster, on_cluster};
+use crate::support::wire::{Port, on_leader_of_three, on_port};
 
 /// Returns the status and the body of a probe.
 async fn probe(port: &Port, path: &str) -> (u16, String) {

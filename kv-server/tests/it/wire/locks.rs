@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::json;
 
-use super::http_client::Lines;
-use super::{Port, SECOND, on_port};
+use crate::support::wire::http_client::Lines;
+use crate::support::wire::{Port, SECOND, on_port};
 
 /// Returns the leases of the clients that hold the lock or wait for it, in their order.
 async fn queue(port: &Port) -> Vec<u64> {

@@ -6,9 +6,9 @@ use kv_client::api::{AuthChange, Caller, PAGE_KEYS_MAX};
 use kv_port::{Node, RequestContext};
 use serde_json::{Value, json};
 
-use super::{Port, SECOND, on_leader_of_three, on_port, on_port_with};
-use crate::cluster::put;
-use crate::users::enable;
+use crate::support::cluster::put;
+use crate::support::users::enable;
+use crate::support::wire::{Port, SECOND, on_leader_of_three, on_port, on_port_with};
 
 /// Adds `count` empty keys with a prefix.
 async fn fill(port: &Port, prefix: &str, count: u32) {

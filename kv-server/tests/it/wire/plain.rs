@@ -2,9 +2,10 @@
 
 use serde_json::json;
 
-use super::http_client::Lines;
-use super::{Port, half_page, on_leader_of_three, on_port};
-use crate::cluster::ALL;
+use super::half_page;
+use crate::support::cluster::ALL;
+use crate::support::wire::http_client::Lines;
+use crate::support::wire::{Port, on_leader_of_three, on_port};
 
 #[test]
 fn values_are_raw_bytes_with_a_revision() {

@@ -1,0 +1,118 @@
+//! Service of the simulated nodes with history, transactions and leases.
+
+use std::time::Duration;
+
+use kv_client::api::{
+    At, ChangesReply, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, KvError, KvStore,
+    LeasesReply, LeasesRequest, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Terms,
+    VersionsReply, VersionsRequest, WriteReply,
+};
+use rpc_core::rpc::Ctx;
+use rpc_core::runtime::Instant;
+
+use crate::support::played::{Node, State};
+
+/// Maximum number of entries in an answer.
+const PAGE: usize = 2;
+
+impl State {
+    pub(crate) fn present(&self) -> At {
+        At { cluster: Some(self.cluster), revision: self.revision }
+    }
+
+    /// Ends the leases whose time is over, each at a revision of its own.
+    pub(crate) fn end_leases(&mut self, now: Instant) {
+        while let Some((lease, _)) = self.keyspace.leases.iter().find(|(_, term)| term.end <= now) {
+            self.revision += 1;
+            self.keyspace.revoke(self.revision, *lease);
+        }
+    }
+
+    pub(crate) fn commit(&mut self, now: Instant, request: &CommitRequest) -> Result<CommitReply, KvError> {
+        if !self.sessions.contains_key(&request.session) {
+            return Err(KvError::SessionExpired);
+        }
+        let id = (request.session, request.sequence);
+        if let Some(answer) = self.answers.get(&id) {
+            return Ok(answer.clone());
+        }
+        let reply = self.keyspace.commit(now, self.revision, PAGE, &request.transaction, &Terms::default());
+        if let CommitReply::Committed(Performed { revision, .. }) = reply {
+            self.revision = revision;
+            self.record(id, WriteReply::Committed { revision, existed: false });
+        }
+        self.answers.insert(id, reply.clone());
+        Ok(reply)
+    }
+}
+
+impl Node {
+    /// Serves a request after the end of the leases whose time is over.
+    pub(crate) async fn serve<T>(
+        &self,
+        ctx: &Ctx,
+        method: &'static str,
+        work: impl Fn(&mut State, Instant) -> Result<T, KvError>,
+    ) -> Result<T, KvError> {
+        let now = ctx.runtime.now();
+        self.meet(ctx, method, |state| {
+            state.end_leases(now);
+            work(state, now)
+        })
+        .await
+    }
+}
+
+impl KvStore for Node {
+    async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
+        self.serve(&ctx, "read", |state, _| {
+            state.check_read(&request.keys)?;
+            if state.is_older && request.at.is_some() {
+                return Err(KvError::Denied { reason: "a member runs an older version".to_owned() });
+            }
+            let reply = state.keyspace.read(state.present(), PAGE, &request)?;
+            Ok(ReadReply { leader: state.leader.clone(), ..reply })
+        })
+        .await
+    }
+
+    async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
+        let work = |state: &mut State, _| Ok(state.keyspace.versions(state.present(), PAGE, &request));
+        self.serve(&ctx, "versions", work).await
+    }
+
+    async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
+        let begun = ctx.runtime.now();
+        let end = begun + Duration::from_millis(request.wait_ms.into());
+        loop {
+            let now = ctx.runtime.now();
+            let work = |state: &mut State, _| {
+                state.check_read(&request.keys)?;
+                state.keyspace.changes(state.present(), &request)
+            };
+            let reply = self.serve(&ctx, "changes", work).await?;
+            if !reply.changes.is_empty() || now >= end {
+                return Ok(reply);
+            }
+            // A test that changes the table itself wakes nobody, so look again, less and less often.
+            let pause = (now - begun).clamp(Duration::from_millis(10), Duration::from_secs(1));
+            self.wait(&ctx.runtime, pause.min(end - now)).await;
+        }
+    }
+
+    async fn commit(&self, ctx: Ctx, request: CommitRequest) -> Result<CommitAnswer, KvError> {
+        self.serve(&ctx, "commit", |state, now| {
+            Ok(CommitAnswer { reply: state.commit(now, &request)?, leader: state.leader.clone() })
+        })
+        .await
+    }
+
+    async fn renew(&self, ctx: Ctx, request: RenewRequest) -> Result<Renewed, KvError> {
+        self.serve(&ctx, "renew", |state, now| Ok(state.keyspace.renew(now, request.lease))).await
+    }
+
+    async fn leases(&self, ctx: Ctx, request: LeasesRequest) -> Result<LeasesReply, KvError> {
+        let work = |state: &mut State, now| Ok(state.keyspace.leases(now, state.present(), PAGE, &request));
+        self.serve(&ctx, "leases", work).await
+    }
+}
