@@ -12,6 +12,7 @@ mod capacity;
 mod clock;
 mod executor;
 mod network;
+mod step_limit;
 #[doc(hidden)]
 pub mod sweep;
 mod trace;

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use super::arrival::{Arrival, Generation};
 use super::clock::{self, Clock};
 use super::trace::TraceLine;
-use super::{NodeNumber, Shared};
+use super::{NodeNumber, Shared, step_limit};
 use crate::random::SeededRandom;
 use crate::{Abort, Backend, BootTime, BoxFuture, Instant, Task};
 
@@ -233,6 +233,7 @@ pub(super) fn run<T>(shared: &Arc<Shared>, task: &mut Task<T>) -> T {
         {
             return result.expect("the observer's task is not aborted");
         }
+        step_limit::count();
         let woken = shared.ready.lock().pop_front();
         if let Some(woken) = woken {
             polls += 1;
