@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use jepsen_tests::cluster::sim::{self, SimCluster};
 use jepsen_tests::plan::{Fault, FaultKind, FaultStep, Plan};
-use jepsen_tests::runner::Coverage;
+use jepsen_tests::runner::{self, Coverage, RunOptions};
 use jepsen_tests::simulation::Simulation;
+use jepsen_tests::workload::Recorder;
 use rpc_core::random::SeededRandom;
 
 #[test]
@@ -15,7 +17,21 @@ fn the_history_of_a_partition_is_linearizable() {
         |ms, fault| FaultStep { at: Duration::from_millis(ms), number: 1, kind: FaultKind::Isolate, fault };
     let steps = vec![step(200, Fault::IsolateLeader), step(1_200, Fault::HealLinks)];
     let plan = Plan { steps, duration: Duration::from_millis(1_400) };
-    let run = Simulation { nodes: Some(3), plan: Some(plan), ..Simulation::new(0) }.run(None).run.unwrap();
+    let options = RunOptions {
+        clients: 3,
+        pause: Duration::from_millis(20),
+        timeout: Duration::from_secs(1),
+        recovery_max: sim::RECOVERY_MAX,
+        workload: None,
+        is_paced: false,
+        faults_min: 0,
+        answers_min: 0,
+    };
+    let (world, random) = sim::world(1);
+    let cluster = SimCluster::start(&world, 3, false);
+    let recorder = Recorder::new(world.observer(), "");
+    let run = world.run(runner::run(cluster, plan, options, random, recorder, |_| {})).unwrap();
+    world.end();
 
     let conclusion = run.conclude(&Coverage { faults: 1, acknowledged: 50, ..Coverage::NOTHING });
     assert!(conclusion.is_passed(), "{conclusion}");
