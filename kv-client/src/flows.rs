@@ -97,9 +97,9 @@ pub use self::steps::undo::{Compensation, Keep, Undo};
 use self::start::Started;
 use self::state::store::{Saved, Store};
 use self::worker::Worker;
-use crate::client::Client;
-use crate::outcome::Refusal;
-use crate::recipes::queue::TTL_DEFAULT;
+use crate::Client;
+use crate::Refusal;
+use crate::TTL_DEFAULT;
 
 /// Settings of [`Flows::with`].
 #[derive(Clone, Debug)]

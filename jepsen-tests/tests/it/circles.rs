@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 22] = [
+const CRATES: [&str; 24] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -24,6 +24,8 @@ const CRATES: [&str; 22] = [
     "raft-node/disk/src",
     "raft-node/type-config/src",
     "raft-node/src",
+    "kv-client/protocol/src",
+    "kv-client/requests/src",
     "kv-client/src",
     "kv-client/benches/peers/src",
     "kv-client/benches/peers/src/bin/cost",
@@ -48,8 +50,8 @@ const COMPAT_USES: [(&str, &str, &str); 4] = [
     // Only tests have this module.
     ("kv-server/http/src", "etcd::fuzzing", "compat::translation"),
     // A released client may give any attempt to a `LocalNode`.
-    ("kv-client/src", "client", "compat::local"),
-    ("kv-client/src", "request::inner", "compat::local"),
+    ("kv-client/requests/src", "client", "compat::local"),
+    ("kv-client/requests/src", "request::inner", "compat::local"),
 ];
 
 /// First line of a list of modules.

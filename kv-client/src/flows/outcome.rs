@@ -5,7 +5,7 @@ use std::fmt;
 use rpc_core::rpc::{CallError, Never};
 
 use super::state::record::Stuck;
-use crate::outcome::Refusal;
+use crate::Refusal;
 
 /// Outcome of a flow. It is the same however often it is asked for, except that an operator can continue a
 /// flow that is stuck.

@@ -14,9 +14,9 @@ use super::start::is_beyond_limits;
 use super::state::record::{encode_result, pack, unpack};
 use super::state::retention::KEEP_DEFAULT;
 use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
+use crate::Client;
 use crate::api::{Condition, Item, Transaction};
-use crate::client::Client;
-use crate::outcome::{Reason, WriteError};
+use crate::{Reason, WriteError};
 
 /// Answers of a service, stored by the token of the step that asked. An effect and its answer are one
 /// transaction, so a repeated call gets the same answer and has no second effect.

@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::console::calendar::{DAY_MS, date};
+use crate::calendar::{DAY_MS, date};
 
 /// Times at which a flow starts, by the wall clock in UTC.
 ///
@@ -203,7 +203,7 @@ const CAUGHT_UP_MAX: usize = 1_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::console::calendar::rfc3339;
+    use crate::calendar::rfc3339;
 
     /// 2026-12-22, a Tuesday, at 08:30:00.
     const NOW: u64 = 1_797_928_200_000;

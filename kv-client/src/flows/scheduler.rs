@@ -11,8 +11,8 @@ use super::start;
 use super::state::record::{check_name, pack, unpack};
 use super::state::store::{Store, Trouble, pause_after};
 use crate::api::{Condition, Operation, Test, Transaction};
-use crate::console::calendar::rfc3339;
-use crate::outcome::{Reason, Refusal, WriteError};
+use crate::calendar::rfc3339;
+use crate::{Reason, Refusal, WriteError};
 
 /// Schedule, as operators see it.
 #[derive(Clone, Debug, PartialEq, Eq)]

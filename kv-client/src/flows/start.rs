@@ -11,7 +11,7 @@ use super::state::record::{
 };
 use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
 use crate::api::{Attach, Condition, Item, KvError, Operation, OperationResult, Performed, Transaction};
-use crate::outcome::{Reason, Refusal, WriteError};
+use crate::{Reason, Refusal, WriteError};
 
 /// Result of an attempt to start a flow.
 pub(super) enum Started {

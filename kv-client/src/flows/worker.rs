@@ -35,11 +35,11 @@ use super::state::report::Report;
 use super::state::scan::{ClaimedFlows, Scan};
 use super::state::store::{DENIED_PAUSE, RETRY_PAUSE, Saved, Store};
 use super::steps::function::Function;
+use crate::KeptLease;
 use crate::api::{
     At, Attach, CHANGED_KEYS_MAX, Item, Operation, TTL_MS_MAX, TTL_MS_MIN, Transaction, Wanted,
 };
-use crate::outcome::{Refusal, WriteError};
-use crate::recipes::lease::KeptLease;
+use crate::{Refusal, WriteError};
 
 /// Worker for the flows of some kinds.
 pub(super) struct Worker {

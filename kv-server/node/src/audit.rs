@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{AuthChange, KeyRange, MemberChange, RosterChange};
+use kv_client_protocol::api::{AuthChange, KeyRange, MemberChange, RosterChange};
 use rpc_core::runtime::BoxFuture;
 
 /// Keeps the events of a node.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_backup::{Archive, Keep, MemoryCharge};
-use kv_client::api::BackupStatus;
+use kv_client_protocol::api::BackupStatus;
 use raft_node::Node;
 use raft_node::status::Role;
 use rpc_core::peer::Peer;

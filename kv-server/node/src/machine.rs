@@ -14,7 +14,7 @@ use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv_backup::Record;
-use kv_client::api::{Caller, Login};
+use kv_client_protocol::api::{Caller, Login};
 use raft_node::host::RowRange;
 use raft_node::machine::{ApplyContext, Moment, Rows, RowsRead, StateMachine, VersionedRows, VersionsRead};
 use rpc_core::rpc::codec::{self, CodecError};

@@ -21,14 +21,14 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
     Credentials, FollowStatus, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
     LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
     SpaceReply, SpaceRequest, Status, VersionsRequest, WriteOp, WriteReply,
 };
-use kv_client::load::ClusterLoad;
-use kv_client::{Client, Token};
+use kv_client_requests::load::ClusterLoad;
+use kv_client_requests::{Client, Token};
 use kv_port::alarm::Raised;
 use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};

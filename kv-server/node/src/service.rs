@@ -14,7 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join;
-use kv_client::api::{
+use kv_client_protocol::api::{
     ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, MemberChange, OpenRequest, Opened, PROTOCOL,
     RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart, Status,
@@ -364,22 +364,22 @@ fn version() -> String {
 
 /// Returns the methods of `service` for a peer.
 pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
-    kv_client::api::kv_services(Arc::clone(service))
-        .merge(kv_client::api::kv_audit_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_auth_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_follow_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_http_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_keys_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_learners_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_extensions_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_lease_keys_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_past_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_quorum_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_roster_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_sessions_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_size_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_store_services(Arc::clone(service)))
-        .merge(kv_client::api::kv_terms_services(Arc::clone(service)))
+    kv_client_protocol::api::kv_services(Arc::clone(service))
+        .merge(kv_client_protocol::api::kv_audit_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_auth_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_follow_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_http_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_keys_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_learners_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_extensions_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_lease_keys_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_past_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_quorum_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_roster_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_sessions_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_size_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_store_services(Arc::clone(service)))
+        .merge(kv_client_protocol::api::kv_terms_services(Arc::clone(service)))
         .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
         .merge(crate::follow::members::standby_member_services(Arc::clone(service)))
 }

@@ -17,7 +17,7 @@ pub(crate) mod applicant;
 mod pattern;
 pub(crate) mod plan;
 
-use kv_client::api::CLUSTER_SIZE_MAX;
+use kv_client_protocol::api::CLUSTER_SIZE_MAX;
 pub use pattern::Pattern;
 
 /// Settings of a node in a cluster with a size.

@@ -1,6 +1,6 @@
 //! Alarms of etcd's API that last until an operator disarms them.
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 
 /// Kind of an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

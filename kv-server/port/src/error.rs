@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use kv_client::api::{AuthError, ChangeError, Hint, KvError, Standby, no_lease};
-use kv_client::{Refusal, Token, TokenError};
+use kv_client_protocol::api::{AuthError, ChangeError, Hint, KvError, Standby, no_lease};
+use kv_client_requests::{Refusal, Token, TokenError};
 
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
 ///

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
     Credentials, FollowStatus, Health, HistoryReply, Increments, LeaseKeysReply, LeaseKeysRequest,
     LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange,
     RosterError, SpaceReply, SpaceRequest, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
-use kv_client::load::ClusterLoad;
-use kv_client::{Client, TIMEOUT_DEFAULT, Token};
+use kv_client_requests::load::ClusterLoad;
+use kv_client_requests::{Client, TIMEOUT_DEFAULT, Token};
 use rpc_core::runtime::BoxFuture;
 
 use crate::alarm::Raised;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, Relation, Wanted};
+use kv_client_protocol::api::{KeyRange, Relation, Wanted};
 
 pub use self::answer::{Branch, Done, Listing, Pages, Performed, Ranged, Rest, TxnError, wire_size};
 pub use self::key_set::KeySet;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
-use kv_client::api::{Change, KeyRange};
+use kv_client_protocol::api::{Change, KeyRange};
 
 use crate::error::Error;
 

@@ -79,7 +79,7 @@ async fn the_node_comes_without_http_s3_and_the_commands() {
         .unwrap();
     let crates = String::from_utf8(output.stdout).unwrap();
     assert!(crates.contains("\nraft-node "), "{}", String::from_utf8_lossy(&output.stderr));
-    for name in ["hyper", "object_store", "clap"] {
+    for name in ["hyper", "object_store", "clap", "kv-client"] {
         assert!(!crates.contains(&format!("\n{name} ")), "the node depends on {name}");
     }
 }
@@ -97,6 +97,8 @@ fn each_package_has_its_licences_and_what_its_readme_links_to() {
         "raft-node/type-config",
         "raft-node/types",
         "kv-client",
+        "kv-client/protocol",
+        "kv-client/requests",
         "kv-server",
         "kv-server/node",
     ];

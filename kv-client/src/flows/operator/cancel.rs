@@ -4,7 +4,7 @@ use super::operate::{OperateError, outcome, resume};
 use crate::api::{Condition, Operation, Test, Transaction};
 use crate::flows::state::record::{Active, EndedFlow, FlowEnd, Stuck, pack, shortened, unpack};
 use crate::flows::state::store::{Saved, Store};
-use crate::outcome::{Reason, WriteError};
+use crate::{Reason, WriteError};
 
 /// State of a flow right after it was cancelled.
 #[doc(hidden)]

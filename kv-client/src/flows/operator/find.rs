@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::info::{FlowState, FlowStatus, FoundFlow, StepInfo};
 use super::place::FlowPlace;
+use crate::Refusal;
 use crate::api::Wanted;
 use crate::flows::state::record::{StepRecord, unpack};
 use crate::flows::state::report::Unsettled;
 use crate::flows::state::scan::{ClaimedFlows, Scan};
 use crate::flows::state::sleep;
 use crate::flows::state::store::Store;
-use crate::outcome::Refusal;
 
 /// Selection of flows. A flow must meet all conditions that are set. The default selects the flows that have
 /// not ended, and those that are stuck.

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::api::{Condition, Item, Operation, Test, Transaction};
 use crate::flows::state::record::{Active, EndedFlow, FlowEnd, Stuck, pack, unpack};
 use crate::flows::state::store::{Store, exists};
-use crate::outcome::{Refusal, WriteError};
+use crate::{Refusal, WriteError};
 
 /// Reason why a flow was not changed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 use super::find::{FlowFilter, FlowSearch};
 use super::info::{FlowState, FoundFlow};
 use super::place::FlowPlace;
+use crate::Refusal;
 use crate::api::{PAGE_SIZE_FULL, Wanted};
 use crate::flows::state::sleep;
 use crate::flows::state::store::Store;
-use crate::outcome::Refusal;
 
 /// Part of the flows that a filter selects.
 #[derive(Clone, Debug, PartialEq, Eq)]

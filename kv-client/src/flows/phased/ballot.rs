@@ -9,8 +9,8 @@ use bytes::Bytes;
 use rpc_core::rpc::{Ctx, Never};
 use serde::{Deserialize, Serialize};
 
+use crate::Client;
 use crate::api::{Condition, Item, Operation, OperationResult, Transaction};
-use crate::client::Client;
 use crate::flows::state::record::{pack, unpack};
 use crate::flows::state::store::{Store, Trouble};
 use crate::plant::DECISION_WRITTEN_TWICE;

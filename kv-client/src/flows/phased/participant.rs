@@ -9,12 +9,12 @@ use bytes::Bytes;
 use rpc_core::rpc::{Ctx, Never, Services};
 
 use super::ballot::{Ballot, BallotRecord, Ballots, Decision, Vote, ballots_services};
+use crate::Client;
+use crate::Refusal;
 use crate::api::{Condition, KeyRange, Operation, Test, Transaction};
-use crate::client::Client;
 use crate::flows::state::record::{pack, unpack};
 use crate::flows::state::retention::KEEP_DEFAULT;
 use crate::flows::state::store::{Store, Trouble, pause_after};
-use crate::outcome::Refusal;
 
 /// State that a service changes in two phases. Each method may be called again with the same id, also
 /// after a crash, and then has no further effect.

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core::runtime::{Instant, Runtime};
 
+use crate::Refusal;
 use crate::api::KeyRange;
-use crate::outcome::Refusal;
 
 /// Recent denials, by the bounds of their ranges.
 #[derive(Debug)]

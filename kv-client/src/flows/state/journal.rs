@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::record::{Active, StepRecord, last_open, pack};
 use super::store::Store;
 use crate::api::{Condition, KvError, Operation, Relation, Test, Transaction};
-use crate::outcome::{Refusal, WriteError};
 use crate::plant::WORKER_WITHOUT_FENCE;
+use crate::{Refusal, WriteError};
 
 /// Steps of one flow during one claim. Each write has the condition that the claim still holds.
 #[derive(Debug)]

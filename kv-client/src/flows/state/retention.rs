@@ -6,7 +6,7 @@ use std::time::Duration;
 use rpc_core::runtime::{BootTime, Runtime};
 
 use crate::api::{Attach, Performed};
-use crate::outcome::{Reason, WriteError};
+use crate::{Reason, WriteError};
 
 /// Keeps keys for a time with leases that are never renewed. One lease serves many keys, so that the store
 /// has few of them.

@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
+use crate::Client;
+use crate::CommitOutcome;
 use crate::api::{KvError, Operation, OperationResult, TXN_KEYS_MAX, Transaction};
-use crate::client::Client;
-use crate::client::store::CommitOutcome;
-use crate::outcome::{Refusal, WriteError};
+use crate::{Refusal, WriteError};
 
 /// Saves that wait for the next transaction.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::vec;
 
 use super::record::Keys;
 use super::store::Store;
+use crate::Client;
+use crate::Refusal;
 use crate::api::{At, Consistency, Item, KeyRange, PAGE_KEYS_MAX, ReadReply, ReadRequest, Wanted};
-use crate::client::Client;
-use crate::outcome::Refusal;
 
 /// Keys of a range at one revision, read page by page.
 pub(crate) struct Scan {

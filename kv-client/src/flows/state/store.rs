@@ -15,11 +15,11 @@ use super::retention::Retention;
 use super::saves::Saves;
 use super::timers::Timers;
 use super::wait_leases::WaitLeases;
+use crate::Client;
 use crate::api::{
     At, Attach, Condition, Item, KeyRange, KvError, Operation, Performed, Relation, Test, Transaction, Wanted,
 };
-use crate::client::Client;
-use crate::outcome::{Refusal, WriteError};
+use crate::{Refusal, WriteError};
 
 /// Store with the records of flows below one prefix. Cheap to clone.
 #[derive(Clone, Debug)]

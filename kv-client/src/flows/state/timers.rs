@@ -9,7 +9,7 @@ use rpc_core::runtime::{BootTime, Runtime};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use crate::api::{Attach, CHANGED_KEYS_MAX, Performed, TTL_MS_MAX, TTL_MS_MIN};
-use crate::outcome::{Reason, WriteError};
+use crate::{Reason, WriteError};
 
 /// Leases that further timers may join.
 #[derive(Debug, Default)]

@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 use super::retention::Retention;
+use crate::Client;
+use crate::WriteError;
 use crate::api::{Attach, Transaction};
-use crate::client::Client;
-use crate::outcome::WriteError;
 
 /// Leases that further waits may join.
 #[derive(Debug)]

@@ -14,13 +14,13 @@ use serde::de::DeserializeOwned;
 use super::erased::{AnyCall, UndoOf};
 use super::pass::{Pass, Sort};
 use super::undo::{Compensation, Keep, Undo};
+use crate::IntoBytes;
 use crate::api::{TTL_MS_MAX, TTL_MS_MIN, check_key};
 use crate::flows::kind::Kind;
 use crate::flows::once::Once;
 use crate::flows::outcome::{AttemptError, FlowError, FlowOutcome, StepError};
 use crate::flows::start;
 use crate::flows::state::record::{FlowEnd, encode};
-use crate::into_bytes::IntoBytes;
 
 /// Running flow, as its function sees it.
 ///

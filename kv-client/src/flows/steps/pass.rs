@@ -32,8 +32,8 @@ use crate::flows::state::report::{Report, Unsettled};
 use crate::flows::state::sleep::Alarms;
 use crate::flows::state::store::DENIED_PAUSE;
 use crate::flows::state::wait_leases::PARKED_MAX;
-use crate::outcome::{Reason, Refusal, WriteError};
 use crate::plant::RESULT_SAVED_LATE;
+use crate::{Reason, Refusal, WriteError};
 
 /// Run of a function, with or without a goal.
 #[derive(Debug)]

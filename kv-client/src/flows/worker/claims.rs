@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::run::Recall;
+use crate::Refusal;
 use crate::api::Wanted;
 use crate::flows::state::scan::Scan;
 use crate::flows::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store};
-use crate::outcome::Refusal;
 
 /// Flows that a worker runs.
 pub(super) trait Runs: Sync {

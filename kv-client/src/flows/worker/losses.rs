@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::suspects::Suspects;
+use crate::Refusal;
 use crate::api::{Operation, Transaction};
 use crate::flows::state::record::{FlowEnd, StepRecord, Stuck, last_open, pack, unpack};
 use crate::flows::state::store::{Saved, Store};
-use crate::outcome::Refusal;
 
 /// Record of a flow that was taken over from a lost worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

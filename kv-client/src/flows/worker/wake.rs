@@ -23,7 +23,7 @@ use crate::api::{At, Condition, Item, KeyRange, Operation, TXN_KEYS_MAX, Test, T
 use crate::flows::state::record::{Wait, unpack};
 use crate::flows::state::scan::Scan;
 use crate::flows::state::store::{DENIED_PAUSE, RETRY_PAUSE, Store, Trouble, pause_after};
-use crate::outcome::{Refusal, WriteError};
+use crate::{Refusal, WriteError};
 
 /// Returns the time for which this worker leaves the flows of a kind to others; `None` if it does not serve it.
 pub(crate) type Delay<'a> = &'a (dyn Fn(&str) -> Option<Duration> + Sync);

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{Archive, Error, MemoryCharge, Reader, Record, Until, holding, prove};
-use kv_client::api::{PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point};
+use kv_client_protocol::api::{
+    PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
+};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kv_backup::Series;
-use kv_client::api::BackupStatus;
+use kv_client_protocol::api::BackupStatus;
 use rpc_core::runtime::{Instant, Runtime};
 
 /// State that the backups have.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_backup::{Artifact, Catalogue, Error, Notice, Scrubbed, Scrubber, Series};
-use kv_client::api::{BackupStatus, KvPastClient};
+use kv_client_protocol::api::{BackupStatus, KvPastClient};
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Instant;

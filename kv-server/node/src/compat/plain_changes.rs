@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::{Change, KvError, PAGE_SIZE_FULL};
+use kv_client_protocol::api::{Change, KvError, PAGE_SIZE_FULL};
 use kv_port::watch::Position;
 use raft_node::host::{Compacted, RowRange};
 

@@ -7,11 +7,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthError, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, Kv, KvError, KvStore,
     Login, ReadReply, ReadRequest, Terms, WriteAnswer, WriteRequest,
 };
-use kv_client::{LocalAnswer, LocalCall, LocalNode, TIMEOUT_DEFAULT, Token};
+use kv_client_requests::{LocalAnswer, LocalCall, LocalNode, TIMEOUT_DEFAULT, Token};
 use kv_port::{Error, RequestContext};
 use rpc_core::endpoint::CallId;
 use rpc_core::rpc::{Ctx, context};

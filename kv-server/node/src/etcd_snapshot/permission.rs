@@ -1,7 +1,7 @@
 //! Permissions in etcd's form, where an empty end or the byte 0 as the end has a special meaning.
 
 use bytes::Bytes;
-use kv_client::api::{Access, KeyRange, Permission};
+use kv_client_protocol::api::{Access, KeyRange, Permission};
 use kv_etcd_file::Permission as EtcdPermission;
 
 /// Returns a permission in etcd's form, or `None` if its range has no keys.

@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::{self, Read, Seek};
 
 use bytes::Bytes;
-use kv_client::api::{Access, KeyRange, NAME_SIZE_MAX, Permission, ROOT};
+use kv_client_protocol::api::{Access, KeyRange, NAME_SIZE_MAX, Permission, ROOT};
 use kv_etcd_file::{Reader, Role, User};
 use rpc_core::runtime::Runtime;
 

@@ -1,6 +1,6 @@
 //! The members of etcd that a takeover has to hear, and this node's place among them.
 
-use kv_client::api::peer_address;
+use kv_client_protocol::api::peer_address;
 use kv_etcd_file::folder::Member;
 use raft_node::startup::Predecessor;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kv_client::api::{Credentials, Denial, SourceConfig};
+use kv_client_protocol::api::{Credentials, Denial, SourceConfig};
 use kv_port::source::{
     Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Record, Reply, Source,
     SourceError, SourceLease,

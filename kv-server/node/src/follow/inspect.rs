@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::{Finding, InspectRequest, Inspected, KvError, NextPage, SourceConfig};
+use kv_client_protocol::api::{Finding, InspectRequest, Inspected, KvError, NextPage, SourceConfig};
 use kv_port::source::{Access, Depth, Head, KeyPage, Source, SourceError};
 
 use super::difference::{Difference, compare, misfit};

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use kv_client::api::{SourceConfig, SourceKind};
+use kv_client_protocol::api::{SourceConfig, SourceKind};
 use kv_port::source::{Pair, Source};
 use raft_node::resolver::KnownAddresses;
 use rpc_core::driver::DatagramSocket;

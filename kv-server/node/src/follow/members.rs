@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use raft_node::Node;
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;

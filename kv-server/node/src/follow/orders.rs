@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
+use kv_client_protocol::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
 use kv_port::source::{Depth, Presence, SourceError};
 use raft_node::offline::revisions_to_skip;
 use raft_node::outcome::Consistency;

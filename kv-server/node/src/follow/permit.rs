@@ -7,7 +7,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::FollowPhase;
+use kv_client_protocol::api::FollowPhase;
 use rpc_core::runtime::Instant;
 
 /// Last time at which the node was current, and no switch had begun.

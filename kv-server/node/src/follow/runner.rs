@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{join, join4, try_join};
-use kv_client::api::{FollowPhase, SourceKind, Standby};
+use kv_client_protocol::api::{FollowPhase, SourceKind, Standby};
 use kv_port::source::{Presence, SourceError};
 use raft_node::outcome::Consistency;
 use raft_node::status::Role;

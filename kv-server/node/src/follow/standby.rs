@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kv_client::api::{FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby};
+use kv_client_protocol::api::{
+    FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby,
+};
 use kv_port::source::{Head, Pair, Presence, Source, SourceError};
 use raft_node::Node;
 use raft_node::disk::Files;

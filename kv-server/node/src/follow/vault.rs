@@ -12,7 +12,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, Bytes};
-use kv_client::api::SourceConfig;
+use kv_client_protocol::api::SourceConfig;
 use raft_node::disk::Files;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use rpc_core::rpc::codec;

@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kv_backup::Record;
-use kv_client::api::{AuthError, KeyRange, Permission, ROOT};
+use kv_client_protocol::api::{AuthError, KeyRange, Permission, ROOT};
 use raft_node::machine::{Memo, RowsRead, VersionedRows, VersionsRead};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use kv_port::txn::{Op, Put, Txn, is_one_key};
 use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 

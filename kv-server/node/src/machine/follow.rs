@@ -20,7 +20,7 @@ mod steps;
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::{FollowPhase, SourceConfig, Standby, Switched};
+use kv_client_protocol::api::{FollowPhase, SourceConfig, Standby, Switched};
 use raft_node::machine::{CopiedRows, Moment, VersionedRows, VersionsRead};
 use raft_types::Tip;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! The format level at which each feature of the store begins (docs/internals/formats.md). Old entries must replay as they were
 //! applied, so these numbers never change.
 
-use kv_client::api::Increments;
+use kv_client_protocol::api::Increments;
 
 /// Format level since which the cluster has history, transactions and leases.
 pub(crate) const LEVEL_VERSIONS: u8 = 1;

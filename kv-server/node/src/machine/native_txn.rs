@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::{io, mem};
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Attach, AuthError, Condition, Increment, Increments, KeyRange, Operation, Relation, Standby, Terms, Test,
     Transaction,
 };

@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Access, Attach, AuthError, Caller, KeyRange, Login, Operation, ROOT, Terms, Transaction, WriteOp,
 };
 use kv_port::Error;

@@ -9,7 +9,7 @@
 //! A command without it was proposed for a client with the cluster's key.
 
 use bytes::Bytes;
-use kv_client::api::{Caller, Login, NAME_SIZE_MAX};
+use kv_client_protocol::api::{Caller, Login, NAME_SIZE_MAX};
 
 use crate::machine::levels::{LEVEL_LOGINS, LEVEL_USERS};
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::Client;
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
+use kv_client_requests::Client;
 use kv_port::{Answer, Error, RequestContext, WriteError, Written};
 use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;

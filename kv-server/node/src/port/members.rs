@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
-use kv_client::api::{
+use kv_client_protocol::api::{
     BackupStatus, Changed, KvClient, KvError, KvExtensionsClient, KvHttpClient, KvPastClient, MemberChange,
     RosterChange, RosterError, Status,
 };
-use kv_client::load::{ClusterLoad, Missing};
+use kv_client_requests::load::{ClusterLoad, Missing};
 use kv_port::{Error, MemberError};
 use rpc_core::rpc::{CallError, Code, Remote};
 

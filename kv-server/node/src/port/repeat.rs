@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use rpc_core::rpc::retry::{Attempts, Backoff};
 use rpc_core::runtime::{Instant, Runtime};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::{Error, RequestContext, Snapshot};
 use tokio::sync::oneshot;
 

@@ -1,7 +1,7 @@
 //! Ranges and transactions of the port's clients.
 
 use futures_util::FutureExt;
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::answers::Reader;
 use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
 use kv_port::{RequestContext, WriteError};

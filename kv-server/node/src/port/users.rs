@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
-use kv_client::Token;
-use kv_client::api::{AuthToken, Caller, Credentials, KvError, Login};
+use kv_client_protocol::api::{AuthToken, Caller, Credentials, KvError, Login};
+use kv_client_requests::Token;
 use kv_port::{Credential, Error, RequestContext, Soon, now};
 
 use super::handle::{Call, PortNode};

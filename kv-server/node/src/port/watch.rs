@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
-use kv_client::api::{Change, KvError};
+use kv_client_protocol::api::{Change, KvError};
 use kv_port::watch::{Page, Subscription, Update, Watch};
 use kv_port::{Answer, Error, Node, RequestContext};
 use raft_node::machine::VersionsRead;

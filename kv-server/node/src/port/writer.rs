@@ -1,15 +1,15 @@
 //! Writes of the port's clients, each exactly once. The node keeps the sessions that a client over UDP keeps itself.
 //!
-//! Each write is settled by the rule of the client library (`kv_client::session`). It takes its place in a
+//! Each write is settled by the rule of the client library (`kv_client_requests::session`). It takes its place in a
 //! session after its admission, and is settled even if its client leaves. It is repeated during an election,
 //! because etcd's clients expect that.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::future::join_all;
-use kv_client::Token;
-use kv_client::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
-use kv_client::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
+use kv_client_protocol::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
+use kv_client_requests::Token;
+use kv_client_requests::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
 use kv_port::{Error, RequestContext, WriteError};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;

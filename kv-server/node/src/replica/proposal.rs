@@ -8,7 +8,7 @@
 //!
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
-//! | `WriteOp` | `kv-client/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the name of the write |
+//! | `WriteOp` | `kv-client/protocol/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the name of the write |
 //! | `KeyCommand` | `kv-server/node/src/machine.rs` | stored | the change as the state machine knows it, with its user before it |
 //! | `ClientCommand` | `raft-node/src/state/client_command.rs` | sent to the leader | these bytes with the name of the write, still without the leader's time |
 //! | `Command` | `raft-node/type-config/src/command.rs` | stored | the content of the log entry |
@@ -22,8 +22,8 @@
 //! | `Record` | `raft-node/type-config/src/command.rs` | stored | the settled outcome, as it is kept in the session table: applied or rolled back, the revision, and these bytes |
 //! | `Reply` | `raft-node/type-config/src/command.rs` | given to openraft | the result of any entry, which openraft returns to the proposal that waits |
 //! | `WriteOutcome` | `raft-node/src/outcome.rs` | returned by `Node::write` | also *refused* and *unknown*: there is no reply |
-//! | `WriteAnswer` | `kv-client/src/api/keys/write.rs` | sent to the client | the settled outcome (`WriteReply`), and the leader to ask next time |
-//! | `Outcome` | `kv-client/src/outcome.rs` | returned by `Client::put` | the result of all attempts, from which the exit code follows |
+//! | `WriteAnswer` | `kv-client/protocol/src/api/keys/write.rs` | sent to the client | the settled outcome (`WriteReply`), and the leader to ask next time |
+//! | `Outcome` | `kv-client/requests/src/outcome.rs` | returned by `Client::put` | the result of all attempts, from which the exit code follows |
 //!
 //! If the client asked a follower, the `Reply` travels between them as an `AskAnswer`
 //! (`raft-node/src/network/messages.rs`).
@@ -31,7 +31,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Caller, Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby,
     Txn, Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
@@ -52,7 +52,7 @@ use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionComman
 use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, keys};
 
 // A client that respects the window of the protocol also respects that of the log.
-const _: () = assert!(kv_client::api::SEQUENCE_WINDOW <= raft_node::command::SEQUENCE_WINDOW);
+const _: () = assert!(kv_client_protocol::api::SEQUENCE_WINDOW <= raft_node::command::SEQUENCE_WINDOW);
 
 // Whatever the new value, an expected one that does not fit into the same log entry is large. So no small write
 // can set it, which `Node::write_alone` lets pass.
@@ -102,7 +102,7 @@ impl Attempt {
             // digests. In a newer one, only etcd's transactions have none, and no client can repeat those by their token.
             None => record.verdict == Verdict::RolledBack || !self.is_session_stamped(),
         };
-        if is_own || kv_client::plant::RECORD_REPLAYED.is_planted() {
+        if is_own || kv_client_requests::plant::RECORD_REPLAYED.is_planted() {
             Ok(record)
         } else if Numbering::of(self.id.session).has_stamp(self.id.sequence) {
             Err(KvError::Denied { reason: Denial::TOKEN_USED.to_owned() })

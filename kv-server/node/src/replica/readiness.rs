@@ -1,6 +1,6 @@
 //! Claims that a node may make to clients: that its state is the cluster's, that it leads, and that it can serve.
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use raft_node::Node;
 use raft_node::startup::{Decision, Obstacle, Wait};
 use raft_node::status::{Phase, Role, Status};

@@ -1,7 +1,7 @@
 //! Conversion of refusals from the host's types to those of the protocol. A refused request certainly had no
 //! effect.
 
-use kv_client::api::{Hint, KvError, Limited};
+use kv_client_protocol::api::{Hint, KvError, Limited};
 use raft_node::Node;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
 

@@ -1,6 +1,6 @@
 //! Snapshots of a cluster that may be a follower. While it installs a copy, its keys are a mixture of two states.
 
-use kv_client::api::{KvError, Standby};
+use kv_client_protocol::api::{KvError, Standby};
 use raft_node::Node;
 use raft_node::outcome::ReadError;
 

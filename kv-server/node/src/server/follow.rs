@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use kv_client::api::FollowStatus;
+use kv_client_protocol::api::FollowStatus;
 
 use super::Server;
 use crate::follow::Outside;

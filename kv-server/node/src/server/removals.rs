@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kv_client::api::Standby;
+use kv_client_protocol::api::Standby;
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;

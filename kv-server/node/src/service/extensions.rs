@@ -1,6 +1,6 @@
 //! The service that takes every new method. Each one only calls the room that does its work.
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberFaults,
     MemberFaultsRequest, MemberLoad, PartReply, PartRequest, QuotasReply, SpaceReply, SpaceRequest,
     TraceRequest, TraceSplits, WaitReply, WaitRequest,

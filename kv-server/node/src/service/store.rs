@@ -1,6 +1,6 @@
 //! Methods for history, transactions and leases.
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, CommitWithRequest,
     IncrementAnswer, IncrementWithRequest, Increments, KvError, KvStore, KvTerms, LeasesReply, LeasesRequest,
     ReadReply, ReadRequest, RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest,

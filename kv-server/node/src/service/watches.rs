@@ -8,7 +8,7 @@ pub(crate) mod watch_budget;
 
 use std::sync::{Arc, OnceLock};
 
-use kv_client::api::ClientLoad;
+use kv_client_protocol::api::ClientLoad;
 
 use crate::replica::memory_budget::MemoryBudget;
 

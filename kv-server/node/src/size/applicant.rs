@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSizeClient};
+use kv_client_protocol::api::{ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSizeClient};
 use raft_node::Node;
 use raft_node::resolver::KnownAddresses;
 use raft_node::startup::Decision;

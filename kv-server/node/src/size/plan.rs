@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use kv_client::api::{JoinReply, JoinRequest};
+use kv_client_protocol::api::{JoinReply, JoinRequest};
 use raft_node::ClusterSize;
 
 /// Cluster as its leader sees it.

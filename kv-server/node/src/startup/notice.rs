@@ -1,6 +1,6 @@
 //! The advice for each decision that an operator has to act on.
 
-use kv_client::calendar;
+use kv_client_requests::calendar;
 use raft_node::startup::{Comparison, Decision, Extent, Join, Refusal, Wait};
 
 use super::advice::{Advice, Notice};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::size;
+use kv_client_requests::size;
 use raft_node::snapshot::on_thread;
 use raft_node::status::Status;
 

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::Unreachable;
+use kv_client_protocol::api::Unreachable;
 use raft_node::status::{Role, Status};
 use rpc_core::endpoint::Transmit;
 use rpc_core::wire::{Ecn, probe};

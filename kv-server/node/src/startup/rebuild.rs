@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::Status;
+use kv_client_protocol::api::Status;
 use raft_node::startup::{DamagedData, Home};
 
 use super::setup::{Contact, StartupConfig};

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, MemberChange, RosterMember};
+use kv_client_protocol::api::{ChangeError, MemberChange, RosterMember};
 use raft_node::startup::Decision;
 use raft_node::status::Phase;
 use rpc_core::rpc::CallError;

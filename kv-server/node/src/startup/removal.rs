@@ -80,7 +80,10 @@ pub(super) async fn notice(
 
 /// Returns the notice of a node whose replacement gave it an id, and ended before it became a learner. `member add` finishes
 /// that, but a cluster with a size is advised to `resize`, which does nothing while the lost voter is counted.
-fn replacement_before_seat(startup: &StartupConfig, leader: &kv_client::api::Status) -> Option<Notice> {
+fn replacement_before_seat(
+    startup: &StartupConfig,
+    leader: &kv_client_protocol::api::Status,
+) -> Option<Notice> {
     startup.options.size.as_ref()?;
     let node = &startup.server.node;
     let (_, address) = node.members.iter().find(|(id, _)| *id == node.id)?;

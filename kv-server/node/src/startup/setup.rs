@@ -5,8 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client::api::{Role, Status};
-use kv_client::{Client, Endpoint};
+use kv_client_protocol::api::{Role, Status};
+use kv_client_protocol::endpoint::Endpoint;
+use kv_client_requests::Client;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;

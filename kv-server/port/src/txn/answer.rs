@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use kv_client::api::Item;
+use kv_client_protocol::api::Item;
 use rpc_core::runtime::BoxFuture;
 
 use crate::answers::Reservation;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 
 /// Set of the keys in some ranges.
 #[derive(Clone, Debug, Default)]

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::Standby;
+use kv_client_protocol::api::Standby;
 use kv_port::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, Record, SourceError};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;

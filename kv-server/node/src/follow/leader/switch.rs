@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use kv_client::api::{FollowPhase, NextPage, SourceKind};
+use kv_client_protocol::api::{FollowPhase, NextPage, SourceKind};
 use kv_port::source::{Depth, SourceError};
 use rpc_core::runtime::Instant;
 

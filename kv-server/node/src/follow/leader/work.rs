@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::source::{Head, KeyPage, KeyVersion, Record, Source, SourceError};
 use raft_types::{Descent, Lineage, Tip};
 

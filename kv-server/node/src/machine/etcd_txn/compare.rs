@@ -9,7 +9,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, Relation};
+use kv_client_protocol::api::{KeyRange, Relation};
 use kv_port::txn::{Checked, Compare, Target, is_one_key};
 use raft_node::machine::VersionsRead;
 

@@ -17,7 +17,7 @@
 //! the journal finds a value there and does not write it again.
 
 use bytes::{Buf, Bytes};
-use kv_client::api::{KeyRange, Relation};
+use kv_client_protocol::api::{KeyRange, Relation};
 use kv_port::txn::{Checked, Compare, Delete, Op, PARTS_MAX, Put, Range, Target, Txn, is_one_key};
 
 /// First byte of the command. Those from 3 to 5 begin its sender.

@@ -1,7 +1,7 @@
 //! Commands about following, and their outcomes. All of them are parts of the log format.
 
 use bytes::Bytes;
-use kv_client::api::SourceConfig;
+use kv_client_protocol::api::SourceConfig;
 use kv_port::source::SourceLease;
 use raft_types::Tip;
 use rpc_core::rpc::codec::CodecError;
@@ -20,7 +20,7 @@ pub(crate) enum Command {
     Fence { follower: u128, epoch: u64, is_raised: bool },
 }
 
-/// [`FollowOrder`](kv_client::api::FollowOrder), with what its node has found out.
+/// [`FollowOrder`](kv_client_protocol::api::FollowOrder), with what its node has found out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Order {
     Start {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kv_client::api::{FollowPhase, Switched};
+use kv_client_protocol::api::{FollowPhase, Switched};
 use raft_node::machine::{Moment, VersionedRows, VersionsRead};
 use raft_node::offline::REVISION_STEP;
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kv_client::api::FollowPhase;
+use kv_client_protocol::api::FollowPhase;
 use raft_node::machine::{Moment, VersionedRows};
 
 use super::command::{Outcome, Part, Step};

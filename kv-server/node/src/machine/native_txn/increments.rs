@@ -3,7 +3,7 @@
 use std::mem;
 
 use bytes::Bytes;
-use kv_client::api::{Attach, Increment, Increments, Operation};
+use kv_client_protocol::api::{Attach, Increment, Increments, Operation};
 
 use super::{Halt, PATH_SIZE_MAX, Path, Plan, Rejection, check_key};
 use crate::machine::levels::LEVEL_BOUNDS;

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use raft_node::machine::RowSet;
 
 use super::super::{keys, row_key};

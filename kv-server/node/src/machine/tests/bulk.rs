@@ -1,6 +1,6 @@
 //! Deletes and leases of any size, and ids of leases, since format level 7.
 
-use kv_client::api::{Attach, KeyRange, Operation, Terms, Transaction};
+use kv_client_protocol::api::{Attach, KeyRange, Operation, Terms, Transaction};
 use rpc_core::random::SeededRandom;
 
 use super::versioned::Versioned;

@@ -1,6 +1,6 @@
 //! Transactions: leases, limits, records.
 
-use kv_client::api::{Attach, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
+use kv_client_protocol::api::{Attach, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;
 

@@ -1,6 +1,6 @@
 //! Transactions with etcd's semantics: what only the state machine decides. `tests/it/txn.rs` checks their answers.
 
-use kv_client::api::{KeyRange, Relation};
+use kv_client_protocol::api::{KeyRange, Relation};
 use kv_port::txn::{Checked, Compare, Delete, Op, Put, Range, Target, Txn};
 
 use super::versioned::Versioned;

@@ -1,6 +1,6 @@
 //! Users, roles, and the rights of the client for which a command was proposed.
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     Access, Attach, AuthError, Caller, Condition, KeyRange, Login, Operation, Permission, ROOT, Test,
     Transaction,
 };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::Transaction;
+use kv_client_protocol::api::Transaction;
 use raft_node::machine::{
     Moment, RowVisitor, Rows, RowsRead, Span, StateMachine, Version, VersionVisitor, VersionedRows,
     VersionsRead,

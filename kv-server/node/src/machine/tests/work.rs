@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_client::api::{KeyRange, Operation, Terms, Transaction};
+use kv_client_protocol::api::{KeyRange, Operation, Terms, Transaction};
 use rpc_core::random::SeededRandom;
 
 use super::versioned::Versioned;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_backup::{Keep, Keys, Memory};
-use kv_client::api::{
+use kv_client_protocol::api::{
     At, Awaited, ChangesRequest, KeyRange, KvClient, KvExtensionsClient, KvStoreClient, OpenRequest,
     Operation, Transaction, WaitRequest,
 };
-use kv_client::{Client, CommitOutcome};
+use kv_client_requests::{Client, CommitOutcome};
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;

@@ -15,7 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login, Operation as Step,
     OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{Expect, KeyRange, KvError, WriteOp};
+use kv_client_protocol::api::{Expect, KeyRange, KvError, WriteOp};
 use kv_port::txn::is_one_key;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;

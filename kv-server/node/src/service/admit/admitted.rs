@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::future::BoxFuture;
-use kv_client::api::{Caller, KvError, Login};
+use kv_client_protocol::api::{Caller, KvError, Login};
 use kv_port::Error;
 use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::runtime::Instant;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthChange, AuthError, Branch, Caller, KeyRange, KvError, Operation as Step, OperationResult,
     Transaction, WriteOp,
 };
@@ -261,7 +261,7 @@ fn is_denial(error: AuthError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kv_client::api::Condition;
+    use kv_client_protocol::api::Condition;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use kv_client::api::LoadCounts;
+use kv_client_protocol::api::LoadCounts;
 
 /// There are 2 to the power of this many sets.
 const SET_BITS: u32 = 6;

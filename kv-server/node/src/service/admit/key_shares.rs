@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_client::api::{self, LoadCounts, Transaction, WriteOp};
+use kv_client_protocol::api::{self, LoadCounts, Transaction, WriteOp};
 use kv_port::txn::{Op, Txn};
 
 use super::labels::Label;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
-use kv_client::api::{Caller, Login};
-use kv_client::terminal;
+use kv_client_protocol::api::{Caller, Login};
+use kv_client_requests::terminal;
 
 /// Number of bytes after which a label is cut.
 const SIZE_MAX: usize = 48;

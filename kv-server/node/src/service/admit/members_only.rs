@@ -7,7 +7,7 @@
 //! The calls of `follow` exist only at this port, and the nodes of any other cluster have the label too. So without a
 //! key, they are open only as far as the HTTP port is, and otherwise need the password of a user with the role root.
 
-use kv_client::api::{AuthError, Caller, Credentials, KvError, Login};
+use kv_client_protocol::api::{AuthError, Caller, Credentials, KvError, Login};
 use kv_port::Error;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;

@@ -1,7 +1,7 @@
 //! Decoded request, as used by admission and authorization.
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
     WaitRequest, WriteOp, check_key,
 };
@@ -14,8 +14,8 @@ use crate::machine;
 use crate::machine::rights::Needs;
 
 // The state machine must never refuse a command that is within the limits of the protocol.
-const _: () = assert!(kv_client::api::KEY_SIZE_MAX <= machine::KEY_SIZE_MAX);
-const _: () = assert!(kv_client::api::VALUE_SIZE_MAX <= machine::VALUE_SIZE_MAX);
+const _: () = assert!(kv_client_protocol::api::KEY_SIZE_MAX <= machine::KEY_SIZE_MAX);
+const _: () = assert!(kv_client_protocol::api::VALUE_SIZE_MAX <= machine::VALUE_SIZE_MAX);
 
 /// Operation that a caller requests.
 #[derive(Clone, Copy, Debug)]

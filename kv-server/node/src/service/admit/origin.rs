@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use kv_client::api::ADDRESS;
+use kv_client_protocol::api::ADDRESS;
 use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use kv_client::api::{ClientLoad, LoadCounts, Login, PrefixLoad};
+use kv_client_protocol::api::{ClientLoad, LoadCounts, Login, PrefixLoad};
 use raft_node::minute::{Durations, Minute, Summary};
 use rpc_core::runtime::Instant;
 

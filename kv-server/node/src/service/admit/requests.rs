@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use kv_client::api::{AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply};
+use kv_client_protocol::api::{
+    AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply,
+};
 use kv_port::{Error, txn};
 use raft_node::measure::Histogram;
 use rpc_core::runtime::Instant;
@@ -169,7 +171,7 @@ pub(crate) fn ordered(status: &FollowStatus) -> Answer<'static> {
 mod tests {
     use std::time::Duration;
 
-    use kv_client::api::KvError;
+    use kv_client_protocol::api::KvError;
 
     use super::*;
     use crate::service::admit::operation::Operation;

@@ -11,7 +11,9 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::{Change, GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply};
+use kv_client_protocol::api::{
+    Change, GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply,
+};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Semaphore;

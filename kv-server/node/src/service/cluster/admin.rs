@@ -4,12 +4,12 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     ChangeError, Changed, Connection, Connections, ConnectionsRequest, FaultsReply, FaultsRequest, Health,
     KvError, LinkFault, Member, MemberChange, SnapshotBytes, SnapshotOffer, SnapshotPart, Status, TraceSpan,
     Traced,
 };
-use kv_client::survey;
+use kv_client_requests::survey;
 use kv_port::Error;
 use raft_node::backup::Backup;
 use raft_node::host::HistoryUse;

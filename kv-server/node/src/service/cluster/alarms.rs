@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use kv_port::alarm::{Alarm, Raised};
 use raft_node::Node;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{KvError, MemberFault, MemberFaults, MemberFaultsRequest};
+use kv_client_protocol::api::{KvError, MemberFault, MemberFaults, MemberFaultsRequest};
 use raft_node::Node;
 use raft_node::status::Phase;
 use rpc_core::driver::fault::{Direction, LinkFaults, LinkPolicy};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Consistency, FollowOrder, FollowStatus, InspectRequest, Inspected, KvError, KvFollow, KvFollowClient,
     LeasesRequest, Standby,
 };

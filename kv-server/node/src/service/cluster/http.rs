@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{HttpAddress, KvHttp};
+use kv_client_protocol::api::{HttpAddress, KvHttp};
 use kv_port::Error;
 use raft_node::host::Export;
 use raft_node::status::Status;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use kv_client::UserKey;
-use kv_client::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient, UserFile};
+use kv_client_protocol::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient, UserFile};
+use kv_client_requests::UserKey;
 use raft_node::Node;
 use rpc_core::peer::PeerInfo;
 use rpc_core::rpc::{Ctx, Never};

@@ -1,6 +1,6 @@
 //! Progress of members that receive the state.
 
-use kv_client::api::{KvError, KvLearners, Learners};
+use kv_client_protocol::api::{KvError, KvLearners, Learners};
 use rpc_core::rpc::Ctx;
 
 use crate::replica::refusal;

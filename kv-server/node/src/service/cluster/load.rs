@@ -1,7 +1,7 @@
 //! Answers about this node's load and times, for `top`, `slow` and `trace`.
 
-use kv_client::api::{MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
-use kv_client::load::{busiest_clients, busiest_prefixes};
+use kv_client_protocol::api::{MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
+use kv_client_requests::load::{busiest_clients, busiest_prefixes};
 use kv_port::Error;
 use raft_node::Node;
 use raft_node::minute::Summary;

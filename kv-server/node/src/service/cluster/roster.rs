@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     ChangeError, Changed, KvError, KvRoster, Roster, RosterChange, RosterError, peer_address,
 };
 use kv_port::Error;

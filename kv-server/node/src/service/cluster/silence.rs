@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-use kv_client::api::{Member, Unreachable};
+use kv_client_protocol::api::{Member, Unreachable};
 
 /// Member that does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSize, MemberChange,
     ResizeRequest, Resized,
 };

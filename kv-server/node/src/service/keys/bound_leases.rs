@@ -2,7 +2,7 @@
 //!
 //! The state machine knows such a lease by its id, which a node chooses here.
 
-use kv_client::api::{KvError, Terms};
+use kv_client_protocol::api::{KvError, Terms};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 

@@ -1,6 +1,6 @@
 //! Compactions for clients of etcd's API: see [`crate::machine::compaction`].
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use kv_port::history::Compaction;
 use raft_node::command::Record;

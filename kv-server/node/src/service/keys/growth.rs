@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::{Attach, Increments, KeyRange, Operation, Transaction, WriteOp};
+use kv_client_protocol::api::{Attach, Increments, KeyRange, Operation, Transaction, WriteOp};
 use kv_port::txn::{Op, Put, Txn};
 use raft_node::machine::VersionsRead;
 

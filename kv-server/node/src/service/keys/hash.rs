@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::Bytes;
 use flate2::Crc;
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::history::KeysHash;
 use kv_port::{Error, RequestContext};
 use raft_node::host::{Compacted, PinError};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::KvError;
-use kv_client::terminal;
+use kv_client_protocol::api::KvError;
+use kv_client_requests::terminal;
 use rpc_core::runtime::Instant;
 
 use super::growth::{Effects, Proposed};

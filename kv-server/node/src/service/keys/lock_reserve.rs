@@ -61,7 +61,7 @@ impl LockReserve {
     }
 }
 
-/// Returns whether a key is small and named after its own lease, as in [`kv_client::api::Candidates`].
+/// Returns whether a key is small and named after its own lease, as in [`kv_client_protocol::api::Candidates`].
 fn is_candidate(key: &[u8], effect: &Effect) -> bool {
     effect.lease != 0
         && effect.after.is_some_and(|size| size <= CANDIDATE_SIZE_MAX)

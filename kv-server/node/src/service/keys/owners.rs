@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;

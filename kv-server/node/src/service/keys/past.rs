@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     BackupStatus, KeyRange, KvError, KvPast, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply,
     PastRequest, Point,
 };

@@ -4,7 +4,7 @@
 //! Most writes are far from any limit, and are charged an upper bound without a look at their keys. The others catch up with
 //! the leader, are judged by their exact effects, and wait if the verdict depends on writes that are still in flight.
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use raft_node::outcome::WriteOutcome;
 use rpc_core::rpc::scope;

@@ -3,7 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     Age, At, Entry, GetReply, GetRequest, HistoryReply, Item, KeyRange, KeyVersion, KvError, PAGE_COUNT_MAX,
     PAGE_KEYS_MAX, PAGE_SIZE_FULL, RangeReply, RangeRequest, ReadReply, ReadRequest, Versioned,
     VersionsReply, VersionsRequest, Wanted,

@@ -3,7 +3,7 @@
 
 use std::{io, mem};
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     Branch, CommitReply, Denial, Increments, KvError, Operation, OperationResult, Performed, Transaction,
     Wanted, no_lease,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     EndSessions, KvError, KvSessions, SESSIONS_LISTED_MAX, SESSIONS_MAX, SessionTable, SessionsEnded,
     SessionsRequest,
 };

@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client_protocol::api::{
+    KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse,
+};
 use kv_port::Error;
 use raft_node::host::RowSpace;
 use raft_node::machine::VersionsRead;

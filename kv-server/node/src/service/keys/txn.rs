@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{KvError, Login};
+use kv_client_protocol::api::{KvError, Login};
 use kv_port::Error;
 use kv_port::answers::{Reader, Reservation};
 use kv_port::txn::{Branch, Compare, Done, Listing, Op, Performed, Rest, Txn, TxnError, is_one_key};

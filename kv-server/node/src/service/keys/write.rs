@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     CloseRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved, Terms,
     Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };

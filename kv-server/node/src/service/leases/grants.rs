@@ -1,7 +1,7 @@
 //! Leases that clients of etcd's API are granted. They may live longer than those of the store's own API, and have
 //! any id.
 
-use kv_client::api::{TTL_MS_MAX, Transaction};
+use kv_client_protocol::api::{TTL_MS_MAX, Transaction};
 use kv_port::{Commit, Error, Grant};
 
 use crate::machine::levels::LEVEL_BULK;

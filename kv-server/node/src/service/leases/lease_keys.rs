@@ -4,7 +4,9 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
-use kv_client::api::{KvError, KvLeaseKeys, LeaseKeysReply, LeaseKeysRequest, LeasesRequest, PAGE_SIZE_FULL};
+use kv_client_protocol::api::{
+    KvError, KvLeaseKeys, LeaseKeysReply, LeaseKeysRequest, LeasesRequest, PAGE_SIZE_FULL,
+};
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 use rpc_core::rpc::Ctx;

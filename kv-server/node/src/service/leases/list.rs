@@ -4,7 +4,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
+use kv_client_protocol::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Read;
 use rpc_core::runtime::Instant;

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::{KvError, Login};
+use kv_client_protocol::api::{KvError, Login};
 use kv_port::{Error, RENEWALS_MAX};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
     KeyRange, KvAuth, KvError, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };

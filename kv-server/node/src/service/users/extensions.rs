@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

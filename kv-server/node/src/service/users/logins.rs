@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use kv_client::Token;
-use kv_client::api::{AuthError, Caller, KvError, Login};
+use kv_client_protocol::api::{AuthError, Caller, KvError, Login};
+use kv_client_requests::Token;
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 

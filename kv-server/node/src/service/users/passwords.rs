@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use bytes::Bytes;
-use kv_client::api::{Credentials, KvError};
+use kv_client_protocol::api::{Credentials, KvError};
 use ring::hmac;
 use rpc_core::runtime::{Instant, Runtime};
 use subtle::ConstantTimeEq;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use kv_client::Token;
+use kv_client_requests::Token;
 use ring::hmac;
 
 use crate::machine::auth::Settings;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use kv_client::api::{
+use kv_client_protocol::api::{
     AuditReply, AuditRequest, AuditedChange, ChangesRequest, HistoryReply, KvAudit, KvError, VersionsRequest,
 };
 use kv_port::Error;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use kv_client::api::{Caller, KeyRange, KvError, Login, Standby};
+use kv_client_protocol::api::{Caller, KeyRange, KvError, Login, Standby};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update, Watch};
 use raft_node::host::{Compacted, Pin};

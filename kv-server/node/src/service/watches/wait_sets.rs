@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{At, Awaited, ClientLoad, KeyRange, KvError, Login, WaitReply, WaitRequest};
+use kv_client_protocol::api::{At, Awaited, ClientLoad, KeyRange, KvError, Login, WaitReply, WaitRequest};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update};
 use rpc_core::rpc::Ctx;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{At, Change, ChangesReply, ChangesRequest, KeyRange, KvError, PartReply, PartRequest};
+use kv_client_protocol::api::{
+    At, Change, ChangesReply, ChangesRequest, KeyRange, KvError, PartReply, PartRequest,
+};
 use kv_port::watch::Position;
 use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;

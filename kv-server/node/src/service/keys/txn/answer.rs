@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::vec;
 
-use kv_client::api::{At, KeyRange, Wanted};
+use kv_client_protocol::api::{At, KeyRange, Wanted};
 use kv_port::answers::Reader;
 use kv_port::txn::{Branch, Delete, Done, Listing, Op, Put, Range, Ranged, Txn, TxnError};
 use rpc_core::runtime::Instant;

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use raft_node::machine::VersionsRead;
 
 use crate::machine::follow::Relations;

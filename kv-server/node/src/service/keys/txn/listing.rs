@@ -6,7 +6,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client::api::Wanted;
+use kv_client_protocol::api::Wanted;
 use kv_port::answers::Reservation;
 use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError, is_one_key};
 use raft_node::machine::VersionsRead;

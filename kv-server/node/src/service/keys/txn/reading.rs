@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use kv_port::Error;
 use kv_port::txn::{Checked, Compare, Op, Target, Txn, TxnError};
 use raft_node::Node;

@@ -1,6 +1,6 @@
 //! Keys of a range that belong to its answer, and the pages in which they are loaded.
 
-use kv_client::api::{Item, Wanted};
+use kv_client_protocol::api::{Item, Wanted};
 use kv_port::answers::{Reader, Reservation};
 use kv_port::txn::{Listing, Range, Rest, TxnError, wire_size};
 

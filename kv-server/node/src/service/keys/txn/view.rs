@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use kv_port::txn::{KeySet, Put};
 use raft_node::machine::{Version, VersionsRead};
 

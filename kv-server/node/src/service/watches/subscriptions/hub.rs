@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::Standby;
+use kv_client_protocol::api::Standby;
 use kv_port::watch::Position;
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};

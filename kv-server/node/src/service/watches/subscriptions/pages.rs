@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use kv_client::api::{CHANGED_KEYS_MAX, Change, KeyRange};
+use kv_client_protocol::api::{CHANGED_KEYS_MAX, Change, KeyRange};
 use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
 use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};

@@ -9,7 +9,7 @@ use std::ops::{Bound, Range};
 use std::sync::Arc;
 use std::task::Waker;
 
-use kv_client::api::KeyRange;
+use kv_client_protocol::api::KeyRange;
 use kv_port::watch::{Position, Selection};
 use raft_node::host::{Pin, RangeIndex};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use kv_client::api::KvError;
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use kv_port::watch::{Page, Position};
 use raft_node::host::{Compacted, Pin, PinError};

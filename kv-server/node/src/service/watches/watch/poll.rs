@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
 
-use kv_client::api::{KeyRange, KvError};
+use kv_client_protocol::api::{KeyRange, KvError};
 use kv_port::Error;
 use kv_port::watch::{Page, Position, Selection, Update};
 use raft_node::machine::VersionsRead;

@@ -274,7 +274,7 @@ pub enum OperationResult {
         items: Vec<Item>,
         /// True if the range has more keys than were returned. In an [answer](CommitAnswer) of a node, this can
         /// also be because all ranges together have more than [`crate::api::PAGE_SIZE_FULL`] bytes. The rest is read
-        /// at [`Performed::seen`], as [`crate::Client::commit`] does.
+        /// at [`Performed::seen`], as `Client::commit` does.
         #[serde(rename = "x")]
         more: bool,
     },

@@ -65,7 +65,8 @@ pub enum WriteError {
 
 impl WriteError {
     /// As [`Refusal::is_denial`].
-    pub(crate) fn is_denial(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_denial(&self) -> bool {
         matches!(self, Self::NotCommitted(Reason::Refused(refusal)) if refusal.is_denial())
     }
 

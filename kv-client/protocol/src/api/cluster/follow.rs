@@ -287,7 +287,8 @@ impl Standby {
         Some(standby)
     }
 
-    pub(crate) fn beginning(self) -> &'static str {
+    #[doc(hidden)]
+    pub fn beginning(self) -> &'static str {
         match self {
             Self::Follows => "this cluster follows",
             Self::Fenced => "this cluster is fenced",

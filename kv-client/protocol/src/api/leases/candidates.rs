@@ -63,7 +63,8 @@ impl Candidates {
     }
 
     /// Returns whether a key counts as a candidate.
-    pub(crate) fn contains(&self, item: &Item) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, item: &Item) -> bool {
         item.key.strip_prefix(self.prefix.as_ref()).is_some_and(is_lease_id)
     }
 }

@@ -389,7 +389,8 @@ impl Client {
         answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }
 
-    pub(crate) fn runtime(&self) -> &Runtime {
+    #[doc(hidden)]
+    pub fn runtime(&self) -> &Runtime {
         self.inner.runtime()
     }
 
@@ -403,7 +404,8 @@ impl Client {
     }
 
     /// Returns a random number below `limit`, which must not be 0.
-    pub(crate) fn random_below(&self, limit: u32) -> u32 {
+    #[doc(hidden)]
+    pub fn random_below(&self, limit: u32) -> u32 {
         (self.inner.runtime().random_u64() % u64::from(limit)) as u32
     }
 

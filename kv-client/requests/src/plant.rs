@@ -1,8 +1,8 @@
-//! Bugs that can be planted in this crate ([`rpc_core::plant`]). Each changes one line.
+//! Bugs that can be planted in the client ([`rpc_core::plant`]). Each changes one line.
 
 use rpc_core::plant::Bug;
 
-/// Bugs of this crate.
+/// Bugs of the client.
 pub const BUGS: [Bug; 7] = [
     FAIL_ON_TIMEOUT,
     SEQUENCE_REUSED,
@@ -19,15 +19,19 @@ pub(crate) const SEQUENCE_REUSED: Bug =
     Bug::new("sequence-reused", "a new write takes the sequence of one whose outcome is unknown");
 pub(crate) const FLOOR_TOO_HIGH: Bug =
     Bug::new("floor-too-high", "the floor passes writes whose outcome is unknown");
-pub(crate) const RESULT_SAVED_LATE: Bug =
+#[doc(hidden)]
+pub const RESULT_SAVED_LATE: Bug =
     Bug::new("result-saved-late", "the result of a flow's step is saved after the next step began");
-pub(crate) const DECISION_WRITTEN_TWICE: Bug = Bug::new(
+#[doc(hidden)]
+pub const DECISION_WRITTEN_TWICE: Bug = Bug::new(
     "decision-written-twice",
     "the outcome of a phased commit replaces the one that was decided before",
 );
-pub(crate) const WORKER_WITHOUT_FENCE: Bug =
+#[doc(hidden)]
+pub const WORKER_WITHOUT_FENCE: Bug =
     Bug::new("worker-without-fence", "the writes of a flow do not require that its worker still has it");
-pub(crate) const CANCEL_WITHOUT_UNDO: Bug =
+#[doc(hidden)]
+pub const CANCEL_WITHOUT_UNDO: Bug =
     Bug::new("cancel-without-undo", "a cancelled flow ends without undoing its steps");
 
 /// Bugs that only copies of a client reveal.
