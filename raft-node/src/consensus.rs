@@ -7,7 +7,7 @@
 //!
 //! | openraft | our addition |
 //! | --- | --- |
-//! | has one heartbeat in flight for each member, which is too few for a distant one | `network::client` overlaps heartbeats. openraft then overestimates its lease, so `consensus::acks` counts each answer only for its own message |
+//! | has one heartbeat in flight for each member, which is too few for a distant one | `network::raft_network` overlaps heartbeats. openraft then overestimates its lease, so `consensus::acks` counts each answer only for its own message |
 //! | ignores answers from before a member's log was reverted, but does not see every conflict of overlapping heartbeats | `Acks::proves_log` rejects answers to appends and snapshots that were sent before any conflict |
 //! | refuses votes for a whole lease after a restart, even if the leader is gone | `read_vote` reports the stored vote as uncommitted. `consensus::lease` keeps the promise, and ends it once the last leader says that it no longer leads |
 //! | waits for the lease and an election timeout before it replaces a leader | `replace_silent_leader` starts a pre-vote right after the lease |

@@ -63,7 +63,7 @@ use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::LogStore;
 use crate::storage::log::stored::StoredLog;
 use crate::storage::space::DiskSpace;
-use crate::types::runtime::watch;
+use crate::types::raft_runtime::watch;
 use crate::types::{LogId, Member, TypeConfig};
 
 /// Handle of openraft.

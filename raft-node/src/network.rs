@@ -41,11 +41,11 @@ use crate::storage::log::LogStore;
 use crate::types::{Member, TypeConfig};
 
 pub(crate) mod addresses;
-pub(crate) mod client;
 mod distance;
 pub(crate) mod messages;
 mod pace;
 pub(crate) mod part_window;
+pub(crate) mod raft_network;
 pub mod resolver;
 mod roles;
 mod traffic;

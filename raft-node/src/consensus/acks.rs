@@ -1,7 +1,7 @@
 //! Acknowledgements: the newest message that each member has answered while this node was the leader. The
 //! member followed this node at least until that message was sent.
 //!
-//! openraft has a similar clock. But it has only one heartbeat in flight, so `network::client` reports a late
+//! openraft has a similar clock. But it has only one heartbeat in flight, so `network::raft_network` reports a late
 //! answer as the answer to the current one. That can seem to confirm a time after the member elected another
 //! leader. Here an answer counts only for its own message, and the order is determined by numbers instead of
 //! a clock.

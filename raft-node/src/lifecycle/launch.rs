@@ -14,7 +14,7 @@ use super::{Lifecycle, RaftHandle, Running};
 use crate::config::NodeConfig;
 use crate::disk;
 use crate::network::Roles;
-use crate::network::client::{APPEND_COUNT_MAX, Clients};
+use crate::network::raft_network::{APPEND_COUNT_MAX, Clients};
 use crate::observe::status::Phase;
 use crate::storage::identity::{Identity, IdentityError};
 use crate::types::Member;

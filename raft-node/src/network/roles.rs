@@ -7,7 +7,7 @@ use openraft::metrics::RaftServerMetrics;
 use rpc_core::runtime::Runtime;
 
 use crate::types::TypeConfig;
-use crate::types::runtime::watch::{Channel, Receiver, Sender};
+use crate::types::raft_runtime::watch::{Channel, Receiver, Sender};
 
 type ServerMetrics = RaftServerMetrics<TypeConfig>;
 type Vote = VoteOf<TypeConfig>;

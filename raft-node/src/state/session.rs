@@ -20,12 +20,16 @@ use bytes::{Buf, Bytes};
 use raft_types::Numbering;
 use smallvec::SmallVec;
 
-use crate::command::{EXPIRE_ROWS_MAX, RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict};
+use crate::command::{EXPIRE_ROWS_MAX, Record, Reply, Verdict};
 use crate::plant;
 use crate::state::hash::hash_all;
 use crate::state::levels::STAMPS_LEVEL;
 
 pub(crate) mod lifetime;
+mod outcome;
+mod rollback;
+
+pub(crate) use self::outcome::Admission;
 
 /// Ids that are drawn at format level 8. They are above all log indexes, and still exact in every JSON parser.
 const PLAIN_SESSIONS: Range<u64> = 1 << 52..1 << 53;
@@ -94,15 +98,6 @@ pub(crate) struct SessionUse {
     pub(crate) records: usize,
 }
 
-/// Decision on a write.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
-    /// Apply the write, then call [`Sessions::settle`].
-    Apply,
-    /// Do not apply the write. This is its answer.
-    Answer(Reply),
-}
-
 impl Sessions {
     /// Returns an unused id for the session that the entry at `index` opens.
     ///
@@ -131,103 +126,6 @@ impl Sessions {
         self.insert(id, Session::new(id, nonce, 0, time_ms));
         self.changed.insert(id);
         Reply::Opened { session: id }
-    }
-
-    /// Decides whether the state machine may apply a write.
-    pub(crate) fn admit(&mut self, session: u64, sequence: u64, floor: u64, time_ms: u64) -> Admission {
-        let Some(found) = self.touch(session, floor, time_ms) else {
-            return Admission::Answer(Reply::SessionExpired);
-        };
-        if let Some(reply) = found.known(sequence)
-            && !plant::APPLIED_TWICE.is_planted()
-        {
-            return Admission::Answer(reply);
-        }
-        let numbering = Numbering::of(session);
-        if found.rival(numbering, sequence).is_some() {
-            return Admission::Answer(Reply::Stale);
-        }
-        if numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW {
-            return Admission::Answer(Reply::RecordsFull);
-        }
-        Admission::Apply
-    }
-
-    /// Returns true only if [`Sessions::admit`] would let a write be applied. Changes nothing.
-    pub(crate) fn is_new(&self, session: u64, sequence: u64, floor: u64) -> bool {
-        let Some(found) = self.table.get(&session) else { return false };
-        let numbering = Numbering::of(session);
-        sequence >= floor
-            && found.known(sequence).is_none()
-            && found.rival(numbering, sequence).is_none()
-            && numbering.distance(found.floor.max(floor), sequence) < SEQUENCE_WINDOW
-    }
-
-    /// Admits a write that [is new](Sessions::is_new), and records its outcome.
-    pub(crate) fn settle_new(
-        &mut self,
-        session: u64,
-        sequence: u64,
-        floor: u64,
-        time_ms: u64,
-        record: Record,
-    ) {
-        self.touch(session, floor, time_ms);
-        debug_assert!(matches!(self.admit(session, sequence, floor, time_ms), Admission::Apply));
-        self.settle(session, sequence, record);
-    }
-
-    /// Records the outcome of a write that was just admitted.
-    pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
-        let Some(found) = self.table.get_mut(&session) else { return };
-        debug_assert!(self.changed.contains(&session), "no save comes between admission and outcome");
-        let hash = record_hash(&record, session, sequence);
-        self.hash = self.hash.wrapping_add(hash);
-        match found.records.insert(sequence, Box::new(HashedRecord { record, hash, is_saved: false })) {
-            Some(replaced) => {
-                self.hash = self.hash.wrapping_sub(replaced.hash);
-                self.removed.push(RowName { session, sequence: Some(sequence) });
-            }
-            None => self.record_count += 1,
-        }
-    }
-
-    /// Returns the outcome of a write. If it has none, it is rolled back permanently.
-    pub(crate) fn resolve(
-        &mut self,
-        session: u64,
-        sequence: u64,
-        floor: u64,
-        time_ms: u64,
-        revision: u64,
-    ) -> Reply {
-        let Some(found) = self.touch(session, floor, time_ms) else { return Reply::SessionExpired };
-        if let Some(reply) = found.known(sequence) {
-            return reply;
-        }
-
-        let numbering = Numbering::of(session);
-        if let Some(rival) = found.rival(numbering, sequence) {
-            // A resolve with a floor is the last attempt of a write. Its client must leave the session: after a settled
-            // outcome, it would move the floor past the rival's record.
-            if floor > 0 {
-                return Reply::Stale;
-            }
-            let revision = rival.revision;
-            return Reply::Settled(Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() });
-        }
-
-        let is_ahead = |sequence: u64| numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW;
-        if is_ahead(sequence)
-            && found.records.keys().filter(|it| is_ahead(**it)).count() >= RESOLVES_AHEAD_MAX
-        {
-            return Reply::RecordsFull;
-        }
-        let tombstone = Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() };
-        if !plant::RESOLVE_WITHOUT_TOMBSTONE.is_planted() {
-            self.settle(session, sequence, tombstone.clone());
-        }
-        Reply::Settled(tombstone)
     }
 
     /// Removes a session with its records.
@@ -417,27 +315,6 @@ impl Session {
     fn to_use(&self, session: u64) -> SessionUse {
         let Self { nonce, last_use_ms, ref records, .. } = *self;
         SessionUse { session, nonce, last_use_ms, records: records.len() }
-    }
-
-    /// Returns the reply to a sequence that is already known, without deciding anything. If there is none,
-    /// the sequence is at or above the floor.
-    fn known(&self, sequence: u64) -> Option<Reply> {
-        if sequence < self.floor {
-            return Some(Reply::Stale);
-        }
-        self.records.get(&sequence).map(|found| Reply::Settled(found.record.clone()))
-    }
-
-    /// Returns the record of another write with the same number. While there is one, `sequence` is not applied, and
-    /// afterwards it is below the floor.
-    fn rival(&self, numbering: Numbering, sequence: u64) -> Option<&Record> {
-        let same_number = numbering.with_same_number(sequence);
-        // Most writes come in order, and need no search.
-        if self.records.last_key_value()?.0 < same_number.start() {
-            return None;
-        }
-        let mut records = self.records.range(same_number);
-        records.find(|(other, _)| **other != sequence).map(|(_, found)| &found.record)
     }
 
     /// Brings the hash up to date.

@@ -1,4 +1,4 @@
-//! Type configuration of openraft: the [`command`]s in its log, the members, and its async [`runtime`].
+//! Type configuration of openraft: the [`command`]s in its log, the members, and its async runtime ([`raft_runtime`]).
 //!
 //! This crate is internal to `raft-node`. It is separate so that debug builds can optimize it (see `validate`).
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::Reply;
 
 pub mod command;
-pub mod runtime;
+pub mod raft_runtime;
 
 openraft::declare_raft_types!(
     /// Types used by openraft.
@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = Member,
-        AsyncRuntime = runtime::NodeRuntime,
+        AsyncRuntime = raft_runtime::NodeRuntime,
 );
 
 /// Checks the invariants of openraft's state.

@@ -1,5 +1,7 @@
 //! The command of a client in any of its formats. Each begins with its own first byte.
 
+pub(super) mod key_command;
+
 use bytes::Bytes;
 use kv_port::txn::Txn;
 

@@ -4,6 +4,8 @@
 //! them ([`adopt_some`]). The mark of the state says when that is done. Until then, a command moves each key
 //! before it uses it, and reads look at both kinds of rows.
 
+pub(super) mod plain_row;
+
 use std::io;
 use std::ops::ControlFlow;
 

@@ -9,7 +9,7 @@
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
 //! | `WriteOp` | `kv-client/protocol/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the name of the write |
-//! | `KeyCommand` | `kv-server/node/src/machine.rs` | stored | the change as the state machine knows it, with its user before it |
+//! | `KeyCommand` | `kv-server/node/src/machine/command/key_command.rs` | stored | the change as the state machine knows it, with its user before it |
 //! | `ClientCommand` | `raft-node/src/state/client_command.rs` | sent to the leader | these bytes with the name of the write, still without the leader's time |
 //! | `Command` | `raft-node/type-config/src/command.rs` | stored | the content of the log entry |
 //! | `Proposal` | `raft-node/type-config/src/lib.rs` | given to openraft | its encoded bytes, which all nodes pass on as they are |
@@ -18,7 +18,7 @@
 //!
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
-//! | `CommandAnswer` | `kv-server/node/src/machine.rs` | stored | the effect on the keys, in a few bytes |
+//! | `CommandAnswer` | `kv-server/node/src/machine/command/key_command.rs` | stored | the effect on the keys, in a few bytes |
 //! | `Record` | `raft-node/type-config/src/command.rs` | stored | the settled outcome, as it is kept in the session table: applied or rolled back, the revision, and these bytes |
 //! | `Reply` | `raft-node/type-config/src/command.rs` | given to openraft | the result of any entry, which openraft returns to the proposal that waits |
 //! | `WriteOutcome` | `raft-node/src/outcome.rs` | returned by `Node::write` | also *refused* and *unknown*: there is no reply |

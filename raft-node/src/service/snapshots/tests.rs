@@ -19,7 +19,7 @@ use crate::host::SnapshotSource;
 use crate::lifecycle::{RaftHandle, raft_config};
 use crate::machine::{ApplyContext, Rows, StateMachine};
 use crate::network::Network;
-use crate::network::client::Clients;
+use crate::network::raft_network::Clients;
 use crate::resolver::Literal;
 use crate::snapshot::meta_of;
 use crate::state::memory::MemoryLimits;
