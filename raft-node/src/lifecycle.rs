@@ -26,7 +26,7 @@ mod survey;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{Watch, WatchReceiver, WatchSender};
@@ -108,7 +108,7 @@ pub(crate) struct Lifecycle {
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
-    running: OnceLock<Running>,
+    running: Arc<OnceLock<Running>>,
     phase: watch::Sender<Phase>,
     /// Locked while the identity changes.
     identity_lock: tokio::sync::Mutex<()>,
@@ -266,7 +266,7 @@ impl Lifecycle {
             }),
             settings,
             network: OnceLock::new(),
-            running: OnceLock::new(),
+            running: Arc::default(),
             phase,
             identity_lock: tokio::sync::Mutex::new(()),
         }
@@ -319,6 +319,11 @@ impl Lifecycle {
     /// Returns the running Raft, once the node is a member.
     pub(crate) fn running(&self) -> Option<&Running> {
         self.running.get()
+    }
+
+    /// Returns the same for a task that starts before Raft, and must not keep the node alive.
+    pub(crate) fn weak_running(&self) -> Weak<OnceLock<Running>> {
+        Arc::downgrade(&self.running)
     }
 
     /// Returns a receiver for the phase of the node.

@@ -34,6 +34,7 @@ use self::admit::operation::Operation;
 use self::admit::origin::WriteId;
 use self::admit::{AdmissionState, requests};
 use self::cluster::{ClusterState, admin};
+use self::keys::limits::Space;
 use self::keys::{KeysState, read, write};
 use self::leases::LeasesState;
 use self::users::UsersState;
@@ -146,16 +147,20 @@ impl Service {
         if load == Load::Key {
             return read.await;
         }
-        self.aside(read).await
+        aside(&self.workers, read).await
     }
 
-    /// Has a worker do a part of a call over UDP.
-    async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
-        &self,
-        work: impl Future<Output = Result<T, E>> + Send + 'static,
-    ) -> Result<T, E> {
-        let done = WhileAwaited::new(self.workers.runtime().spawn("read", work)).await;
-        done.unwrap_or_else(|_| Err(KvError::Draining.into()))
+    /// Returns the state that decides whether a write has space.
+    fn space<'a>(&'a self, running: &'a Running) -> Space<'a> {
+        Space {
+            running,
+            runtime: &self.runtime,
+            workers: &self.workers,
+            memory: &self.memory,
+            store_quota: &self.cluster.quota,
+            prefix_quotas: &self.keys.prefix_quotas,
+            lock_reserve: &self.keys.lock_reserve,
+        }
     }
 
     /// Refuses new requests from now on.
@@ -175,45 +180,15 @@ impl Service {
         // Boxed because it is large, and few requests need it.
         Box::pin(readiness::wait_for_data(&running.node, deadline.min(self.runtime.now() + DATA_TIME))).await
     }
+}
 
-    /// Waits a moment until the cluster supports history, transactions and leases.
-    ///
-    /// # Errors
-    /// [`KvError::Denied`], which names the members that run an older version. [`KvError::NotLeader`] if this
-    /// node knows none, for example because it is still receiving the state.
-    async fn require_versions(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
-        Ok(self.require_level(running, LEVEL_VERSIONS, deadline).await?)
-    }
-
-    /// As [`Service::require_versions`], for what the cluster supports since a format level.
-    async fn require_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
-        if running.node.level() >= level {
-            return Ok(());
-        }
-        // Boxed because it is large, and few requests need it.
-        Box::pin(self.wait_for_level(running, level, deadline)).await
-    }
-
-    async fn wait_for_level(&self, running: &Running, level: u8, deadline: Instant) -> Result<(), Error> {
-        let (node, until) = (&running.node, deadline.min(self.runtime.now() + RAISE_TIME));
-        if node.wait_for(|_| node.level() >= level, until).await.is_ok() {
-            return Ok(());
-        }
-        let until = deadline.min(until + RAISE_TIME);
-        let (holding, lagging) = join(node.holding_below(level, until), node.lagging(until)).await;
-        if !holding.is_empty() {
-            let names: Vec<_> = holding.into_iter().map(|it| refusal::hint(it).to_string()).collect();
-            let reason = format!(
-                "this needs format level {level}: start {} without --format-level-max",
-                names.join(", ")
-            );
-            return Err(KvError::Denied { reason }.into());
-        }
-        if lagging.is_empty() {
-            return Err(KvError::NotLeader { leader: running.other_leader() }.into());
-        }
-        Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
-    }
+/// Has a worker do a part of a call over UDP.
+async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
+    workers: &Workers,
+    work: impl Future<Output = Result<T, E>> + Send + 'static,
+) -> Result<T, E> {
+    let done = WhileAwaited::new(workers.runtime().spawn("read", work)).await;
+    done.unwrap_or_else(|_| Err(KvError::Draining.into()))
 }
 
 /// Time that a cluster of which all members answer needs at most to support a new format.
@@ -230,6 +205,45 @@ fn answer_by(now: Instant, deadline: Instant) -> Instant {
 }
 
 impl Running {
+    /// Waits a moment until the cluster supports history, transactions and leases.
+    ///
+    /// # Errors
+    /// [`KvError::Denied`], which names the members that run an older version. [`KvError::NotLeader`] if this
+    /// node knows none, for example because it is still receiving the state.
+    async fn require_versions(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
+        Ok(self.require_level(runtime, LEVEL_VERSIONS, deadline).await?)
+    }
+
+    /// As [`Running::require_versions`], for what the cluster supports since a format level.
+    async fn require_level(&self, runtime: &Runtime, level: u8, deadline: Instant) -> Result<(), Error> {
+        if self.node.level() >= level {
+            return Ok(());
+        }
+        // Boxed because it is large, and few requests need it.
+        Box::pin(self.wait_for_level(runtime, level, deadline)).await
+    }
+
+    async fn wait_for_level(&self, runtime: &Runtime, level: u8, deadline: Instant) -> Result<(), Error> {
+        let (node, until) = (&self.node, deadline.min(runtime.now() + RAISE_TIME));
+        if node.wait_for(|_| node.level() >= level, until).await.is_ok() {
+            return Ok(());
+        }
+        let until = deadline.min(until + RAISE_TIME);
+        let (holding, lagging) = join(node.holding_below(level, until), node.lagging(until)).await;
+        if !holding.is_empty() {
+            let names: Vec<_> = holding.into_iter().map(|it| refusal::hint(it).to_string()).collect();
+            let reason = format!(
+                "this needs format level {level}: start {} without --format-level-max",
+                names.join(", ")
+            );
+            return Err(KvError::Denied { reason }.into());
+        }
+        if lagging.is_empty() {
+            return Err(KvError::NotLeader { leader: self.other_leader() }.into());
+        }
+        Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
+    }
+
     /// Holds clients back while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
     fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
         let is_held =
@@ -264,10 +278,10 @@ impl Kv for Service {
     async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
         let admitted = self.admit(&ctx, Operation::CloseSession).await?;
         let running = admitted.running;
-        let owned = self.check_session(&admitted, request.session).await;
+        let owned = self.keys.owners.check_request(&admitted, request.session).await;
         let work = async {
             owned?;
-            Ok::<_, Error>(write::close_session(self, running, request).await?)
+            Ok::<_, Error>(write::close_session(&self.runtime, &self.keys, running, request).await?)
         };
         admitted.serve(work).await
     }

@@ -62,7 +62,7 @@ impl Proposals {
             capacity: Capacity::new(lifecycle.runtime.clone(), lifecycle.config.limits.clone()),
             repeats: Repeats::default(),
             entries: entries::batcher(&lifecycle),
-            forwards: forwards::batcher(&lifecycle),
+            forwards: forwards::batcher(&lifecycle.runtime, lifecycle.weak_running()),
             reads: read_index::batcher(&lifecycle),
             lifecycle,
             closed: AtomicBool::new(false),
@@ -128,9 +128,15 @@ impl Proposals {
                 }
                 Ok(Route::There(running, leader)) => {
                     let span = self.lifecycle.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
-                    let answer =
-                        forwards::forward(&self.forwards, &self.lifecycle, running, leader, &command, until)
-                            .await;
+                    let answer = forwards::forward(
+                        &self.forwards,
+                        self.lifecycle.host.level(),
+                        running,
+                        leader,
+                        &command,
+                        until,
+                    )
+                    .await;
                     span.end(word_of(&answer));
                     answer
                 }

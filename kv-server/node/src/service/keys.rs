@@ -4,8 +4,8 @@ mod bound_leases;
 mod compaction;
 mod growth;
 mod hash;
-mod limits;
-mod lock_reserve;
+pub(super) mod limits;
+pub(super) mod lock_reserve;
 pub(super) mod owners;
 mod past;
 pub(super) mod prepare;
@@ -30,9 +30,9 @@ pub(crate) struct KeysState {
     opens: Semaphore,
     /// Number of sessions that are still being closed after their client was answered.
     closing: Arc<AtomicUsize>,
-    owners: owners::Owners,
+    pub(super) owners: owners::Owners,
     readings: Arc<txn::Readings>,
-    lock_reserve: lock_reserve::LockReserve,
+    pub(super) lock_reserve: lock_reserve::LockReserve,
     pub(crate) prefix_quotas: Arc<PrefixQuotas>,
 }
 

@@ -70,7 +70,7 @@ impl Service {
         let work = async {
             confirmed?;
             if request.at.is_some() {
-                self.require_versions(running, deadline).await?;
+                running.require_versions(&self.runtime, deadline).await?;
             }
             match origin {
                 Origin::Call(_) => {
@@ -154,12 +154,12 @@ impl Service {
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
-        let owned = self.check_session(&admitted, id.session).await;
+        let owned = self.keys.owners.check_request(&admitted, id.session).await;
         let work = async {
             owned?;
             // Only a user may not be allowed to learn all results.
             let written = matches!(login.caller, Caller::User(_)).then(|| commit.transaction.clone());
-            let mut settled = write::commit(self, running, id, commit, &login, deadline).await?;
+            let mut settled = write::commit(self.space(running), id, commit, &login, deadline).await?;
             if let (Some(written), Settled::Answered(reply, _)) = (written, &mut settled) {
                 access::hide_committed(&running.node, &login, &written, reply);
             }

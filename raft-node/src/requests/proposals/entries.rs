@@ -1,4 +1,4 @@
-//! Entries on their way to openraft. Each append costs the nodes a sync and some messages, however few entries it has, so
+//! Hands entries to openraft. Each append costs the nodes a sync and some messages, however few entries it has, so
 //! concurrent entries are handed over together.
 
 use std::sync::{Arc, Weak};
@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use super::capacity::LARGE_SIZE_MIN;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
+use crate::state::any_machine::AnyHost;
 use crate::types::{Proposal, TypeConfig};
 
 /// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
@@ -58,18 +59,18 @@ async fn round(lifecycle: Weak<Lifecycle>, entries: Vec<Entry>) {
     hand_over(running, entries).await;
     // Only a batch that fills needs to know the end of this one, which takes another request to openraft.
     if is_loaded {
-        let _ = lifecycle.runtime.timeout(FILLING_TIME_MAX, await_applied(&lifecycle, running)).await;
+        let _ = lifecycle.runtime.timeout(FILLING_TIME_MAX, await_applied(&lifecycle.host, running)).await;
     }
 }
 
 /// Waits until the entries that were handed over are applied. Returns `None` if the node has stopped.
-async fn await_applied(lifecycle: &Lifecycle, running: &Running) -> Option<()> {
+async fn await_applied(host: &AnyHost, running: &Running) -> Option<()> {
     // openraft processes its requests in order, so this one sees these entries.
     let (sender, last) = oneshot::channel();
     let request = running.raft.external_request(move |state| _ = sender.send(state.log_ids.last().copied()));
     running.call(request).await.ok()?;
     let last = last.await.ok()??;
-    lifecycle.host.wait_applied(last.index).await.ok()
+    host.wait_applied(last.index).await.ok()
 }
 
 async fn hand_over(running: &Running, entries: Vec<Entry>) {

@@ -1,20 +1,20 @@
-//! Commands on their way to the leader. A call costs the leader's thread about as much as the write in it, so concurrent
+//! Forwards commands to the leader. A call costs the leader's thread about as much as the write in it, so concurrent
 //! writes share calls.
 
-use std::sync::Arc;
+use std::sync::{OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::{CallError, CallOutcome, Code, scope};
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
 use super::capacity::LARGE_SIZE_MIN;
 use crate::command::Reply;
-use crate::lifecycle::{Lifecycle, Running};
+use crate::lifecycle::Running;
 use crate::network::messages::{Ask, AskAnswer, Denied};
 use crate::network::{Target, deposed, method};
 use crate::observe::timings::Stage;
@@ -39,11 +39,10 @@ pub(super) struct Forward {
     answer: oneshot::Sender<Answer>,
 }
 
-pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Forward> {
-    let weak = Arc::downgrade(lifecycle);
+pub(super) fn batcher(runtime: &Runtime, running: Weak<OnceLock<Running>>) -> Batcher<Forward> {
     // The permits for forwarded commands limit the rounds.
-    Batcher::start(&lifecycle.runtime, "forwards", usize::MAX, move |writes| {
-        let running = weak.upgrade().and_then(|lifecycle| lifecycle.running().cloned());
+    Batcher::start(runtime, "forwards", usize::MAX, move |writes| {
+        let running = running.upgrade().and_then(|running| running.get().cloned());
         Box::pin(async move {
             if let Some(running) = &running {
                 join_all(into_calls(writes).into_iter().map(|writes| send(running, writes))).await;
@@ -55,17 +54,17 @@ pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Forward> {
 /// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome is unknown.
 pub(super) async fn forward(
     batcher: &Batcher<Forward>,
-    lifecycle: &Lifecycle,
+    level: u8,
     running: &Running,
     leader: Target,
     command: &ClientCommand,
     deadline: Instant,
 ) -> Answer {
     // A traced write needs a call of its own, which carries its trace.
-    let may_share = lifecycle.host.level() >= SHARED_ASKS_LEVEL
+    let may_share = level >= SHARED_ASKS_LEVEL
         && matches!(command, ClientCommand::Write { .. })
         && command.size() < LARGE_SIZE_MIN
-        && deadline - lifecycle.runtime.now() >= SHARED_TIME_MIN
+        && deadline - running.network.runtime.now() >= SHARED_TIME_MIN
         && scope::trace().is_none();
     if !may_share {
         // Boxed because it is large, and few commands need it.

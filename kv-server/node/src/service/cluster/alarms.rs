@@ -140,7 +140,7 @@ impl Service {
             if !is_raised && running.node.level() < LEVEL_ALARMS {
                 return Ok(false);
             }
-            self.require_level(running, LEVEL_ALARMS, deadline).await?;
+            running.require_level(&self.runtime, LEVEL_ALARMS, deadline).await?;
             let change = if is_raised { Change::Raise } else { Change::Disarm };
             let has_changed = submit(running, change(raised.member, raised.alarm.into()), deadline).await?;
             // The next list at this node should show it. The outcome stands even if this fails.

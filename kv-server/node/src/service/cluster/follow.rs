@@ -32,7 +32,7 @@ impl KvFollow for Service {
         let admitted = self.admit(&ctx, Operation::Follow { replaces }).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
-            self.require_level(running, LEVEL_FOLLOW, deadline).await?;
+            running.require_level(&self.runtime, LEVEL_FOLLOW, deadline).await?;
             Ok::<_, Error>(follow::order(&running.follow, order, deadline).await?)
         };
         admitted.serve_as(work, requests::ordered).await

@@ -13,6 +13,7 @@ use crate::replica::readiness;
 use crate::service::Service;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::recent::LastMinute;
+use crate::service::aside;
 
 /// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
 const ROWS_MAX: usize = 100;
@@ -32,7 +33,7 @@ impl Service {
             let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
             Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
         };
-        self.aside(report).await
+        aside(&self.workers, report).await
     }
 
     /// Returns the parts of the proposals in a trace.

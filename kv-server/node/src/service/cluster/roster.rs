@@ -59,7 +59,7 @@ impl Service {
             {
                 return Ok(Err(RosterError::Invalid { reason }));
             }
-            self.require_level(running, LEVEL_ROSTER, deadline).await?;
+            running.require_level(&self.runtime, LEVEL_ROSTER, deadline).await?;
             let changed = running.node.change_roster(change, deadline).await;
             match changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, &running.node))) {
                 Err(RosterError::Change(ChangeError::Refused(error))) => Err(Error::from(error)),

@@ -158,7 +158,10 @@ impl<'a> Leader<'a> {
     }
 
     async fn store(&self, size: u64) -> Result<(), ChangeError> {
-        self.service.require_level(self.running, SIZE_LEVEL, self.deadline).await.map_err(KvError::from)?;
+        self.running
+            .require_level(&self.service.runtime, SIZE_LEVEL, self.deadline)
+            .await
+            .map_err(KvError::from)?;
         if !self.running.node.order_size(size, self.deadline).await {
             return Err(ChangeError::Unfinished { step: "storing the size".to_owned() });
         }

@@ -55,7 +55,7 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
         let work = async {
-            self.prepare(running, id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
+            self.space(running).prepare(id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
             let command = TransactionCommand::Compact(revision);
             let attempt = proposal::Attempt::new(id, &command)?;
             let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;
@@ -71,7 +71,7 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let node = &running.node;
         let work = async {
-            self.require_level(running, LEVEL_LARGE, deadline).await?;
+            running.require_level(&self.runtime, LEVEL_LARGE, deadline).await?;
             let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
             let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
             let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;

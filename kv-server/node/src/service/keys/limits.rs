@@ -5,13 +5,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_client_protocol::api::KvError;
 use kv_client_requests::terminal;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use super::growth::{Effects, Proposed};
+use super::lock_reserve::LockReserve;
 use crate::replica::in_flight::{InFlight, Usage};
-use crate::replica::memory_budget;
-use crate::replica::quotas::{ActiveQuota, PrefixQuota, QuotaUse};
-use crate::service::{Running, Service};
+use crate::replica::memory_budget::{self, MemoryBudget};
+use crate::replica::quotas::{ActiveQuota, PrefixQuota, PrefixQuotas, QuotaUse};
+use crate::replica::workers::Workers;
+use crate::service::cluster::alarms::Quota;
+use crate::service::{Running, aside};
+
+/// The parts of a node that decide whether a write has space.
+#[derive(Clone, Copy)]
+pub(in crate::service) struct Space<'a> {
+    pub(in crate::service) running: &'a Running,
+    pub(in crate::service) runtime: &'a Runtime,
+    pub(in crate::service) workers: &'a Workers,
+    pub(in crate::service) memory: &'a MemoryBudget,
+    pub(in crate::service) store_quota: &'a Quota,
+    pub(in crate::service) prefix_quotas: &'a Arc<PrefixQuotas>,
+    pub(in crate::service) lock_reserve: &'a LockReserve,
+}
 
 /// One limit of this node.
 #[derive(Clone, Copy)]
@@ -57,28 +72,28 @@ impl<'a> Limit<'a> {
         limits
     }
 
-    pub(super) fn in_flight(self, service: &'a Service) -> &'a Arc<InFlight> {
+    pub(super) fn in_flight(self, space: Space<'a>) -> &'a Arc<InFlight> {
         match self {
             Self::Prefix { active, unit: Unit::Keys, .. } => &active.keys_in_flight,
             Self::Prefix { active, unit: Unit::Bytes, .. } => &active.bytes_in_flight,
-            Self::Store => &service.cluster.quota.in_flight,
-            Self::Index => &service.memory.in_flight,
+            Self::Store => &space.store_quota.in_flight,
+            Self::Index => &space.memory.in_flight,
         }
     }
 
-    pub(super) async fn usage(self, service: &Service, running: &Running) -> Result<Usage, KvError> {
+    pub(super) async fn usage(self, space: Space<'a>) -> Result<Usage, KvError> {
         match self {
             Self::Prefix { active, unit, max } => {
-                let included = self.in_flight(service).included();
-                let counted = service.quota_use(running, &active.quota).await?;
+                let included = self.in_flight(space).included();
+                let counted = space.quota_use(&active.quota).await?;
                 let used = match unit {
                     Unit::Keys => counted.keys,
                     Unit::Bytes => counted.bytes,
                 };
                 Ok(Usage { included, used, max })
             }
-            Self::Store => Ok(service.cluster.quota.usage(&running.node)),
-            Self::Index => Ok(service.memory.usage(&running.node)),
+            Self::Store => Ok(space.store_quota.usage(&space.running.node)),
+            Self::Index => Ok(space.memory.usage(&space.running.node)),
         }
     }
 
@@ -93,18 +108,12 @@ impl<'a> Limit<'a> {
     }
 
     /// Returns the error for a write that does not fit, and tells the operator.
-    pub(super) async fn refuse(
-        self,
-        service: &Service,
-        running: &Running,
-        usage: Usage,
-        deadline: Instant,
-    ) -> KvError {
+    pub(super) async fn refuse(self, space: Space<'_>, usage: Usage, deadline: Instant) -> KvError {
         let reason = match self {
             Self::Prefix { active, unit, max } => {
                 let prefix = terminal::line(&active.quota.prefix);
                 let unit = unit.name();
-                if active.take_warning(service.runtime.now()) {
+                if active.take_warning(space.runtime.now()) {
                     tracing::warn!(%prefix, used = usage.used, max, unit, "a quota refuses writes");
                 }
                 // The present use is left out, because the client may not be allowed to read the prefix.
@@ -112,8 +121,8 @@ impl<'a> Limit<'a> {
                     "the prefix \"{prefix}\" would exceed its quota of {max} {unit}: delete keys, or raise the quota"
                 )
             }
-            Self::Store => return service.cluster.quota.raise_alarm(running, deadline).await,
-            Self::Index => return service.no_memory(usage),
+            Self::Store => return space.store_quota.raise_alarm(space.running, deadline).await,
+            Self::Index => return space.no_memory(usage),
         };
         KvError::Denied { reason }
     }
@@ -175,7 +184,7 @@ impl Demand {
 /// Refusal for memory that becomes free by itself.
 pub(super) const MEMORY_BUSY: KvError = KvError::Busy { retry_after_ms: 250 };
 
-impl Service {
+impl Space<'_> {
     /// Returns the error for a key or a lease that does not fit into the memory.
     pub(super) fn no_memory(&self, usage: Usage) -> KvError {
         let Some(max) = self.memory.keys_max().filter(|max| usage.used > *max) else { return MEMORY_BUSY };
@@ -188,18 +197,14 @@ impl Service {
     }
 
     /// Returns the use of a quota. A worker counts a new prefix, because this may be the thread of consensus.
-    pub(super) async fn quota_use(
-        &self,
-        running: &Running,
-        quota: &PrefixQuota,
-    ) -> Result<QuotaUse, KvError> {
-        if let Some(used) = QuotaUse::of(&running.node, quota) {
+    pub(super) async fn quota_use(self, quota: &PrefixQuota) -> Result<QuotaUse, KvError> {
+        if let Some(used) = QuotaUse::of(&self.running.node, quota) {
             return Ok(used);
         }
 
-        let quotas = Arc::clone(&self.keys.prefix_quotas);
-        let node = running.node.clone();
+        let quotas = Arc::clone(self.prefix_quotas);
+        let node = self.running.node.clone();
         let quota = quota.clone();
-        self.aside(async move { Ok(quotas.count(&node, &quota).await) }).await
+        aside(self.workers, async move { Ok(quotas.count(&node, &quota).await) }).await
     }
 }

@@ -18,7 +18,7 @@ use ring::digest::{Context, SHA256};
 use rpc_core::runtime::Instant;
 
 use crate::replica::refusal;
-use crate::service::{Admitted, Running, Service};
+use crate::service::{Admitted, Running};
 
 /// Owners of the sessions that were looked up: the first half of their nonces. They never change, and ids are never
 /// used again.
@@ -26,11 +26,22 @@ use crate::service::{Admitted, Running, Service};
 pub(crate) struct Owners(Mutex<BTreeMap<u64, u64>>);
 
 impl Owners {
+    /// Checks that a session belongs to the client of a request, if that is a user with its own key.
+    ///
+    /// # Errors
+    /// As [`Owners::check`].
+    pub(crate) async fn check_request(&self, admitted: &Admitted<'_>, session: u64) -> Result<(), Error> {
+        match admitted.access.direct_user() {
+            Some(user) => self.check(admitted.running, user, session, admitted.deadline).await,
+            None => Ok(()),
+        }
+    }
+
     /// Checks that a session belongs to a user.
     ///
     /// # Errors
     /// [`KvError::SessionExpired`] if there is no such session, and [`Error::Auth`] if it is another one's.
-    pub(crate) async fn check(
+    async fn check(
         &self,
         running: &Running,
         user: &str,
@@ -59,19 +70,6 @@ impl Owners {
             return Ok(());
         }
         Err(Error::denied(format!("the session {session} is not one of `{user}`")))
-    }
-}
-
-impl Service {
-    /// Checks that a session belongs to the client of a request, if that is a user with its own key.
-    ///
-    /// # Errors
-    /// As [`Owners::check`].
-    pub(crate) async fn check_session(&self, admitted: &Admitted<'_>, session: u64) -> Result<(), Error> {
-        match admitted.access.direct_user() {
-            Some(user) => self.keys.owners.check(admitted.running, user, session, admitted.deadline).await,
-            None => Ok(()),
-        }
     }
 }
 

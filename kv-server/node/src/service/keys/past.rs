@@ -49,7 +49,7 @@ impl Service {
         deadline: Instant,
     ) -> Result<PastReply, KvError> {
         let node = &running.node;
-        self.require_versions(running, deadline).await?;
+        running.require_versions(&self.runtime, deadline).await?;
         running.catch_up(deadline).await?;
         let disk = |error: io::Error| KvError::Disk { reason: error.to_string() };
         let span = node.look(|rows, _| rows.span());

@@ -1,5 +1,5 @@
 //! The one step before a client's write is proposed, for all APIs: it checks the cluster, the format level and the limits of
-//! space, and reserves room ([`crate::replica::in_flight`]).
+//! space, and reserves space ([`crate::replica::in_flight`]).
 //!
 //! Most writes are far from any limit, and are charged an upper bound without a look at their keys. The others catch up with
 //! the leader, are judged by their exact effects, and wait if the verdict depends on writes that are still in flight.
@@ -12,20 +12,19 @@ use rpc_core::runtime::Instant;
 
 use super::growth::Effects;
 pub(crate) use super::growth::Proposed;
-use super::limits::{Demand, Limit, MEMORY_BUSY};
+use super::limits::{Demand, Limit, MEMORY_BUSY, Space};
 use crate::plant;
 use crate::replica::in_flight::Charge;
 use crate::replica::{memory_budget, refusal};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
-use crate::service::{Running, Service};
 
 /// Format level of the writes that every cluster supports.
 pub(super) const ANY_LEVEL: u8 = 0;
 /// Id that no session has.
 const NO_SESSION: u64 = 0;
 
-/// Room for one attempt of a write. If it is dropped without an outcome, the write counts as possibly committed.
+/// Space for one attempt of a write. If it is dropped without an outcome, the write counts as possibly committed.
 #[derive(Default)]
 pub(crate) struct Reservation {
     /// Apart from the others, so that the usual write allocates nothing.
@@ -46,32 +45,32 @@ impl Reservation {
     }
 }
 
-impl Service {
+impl Space<'_> {
     /// Prepares an attempt of a write that needs the format level `level`. After an error, nothing was proposed.
-    pub(crate) async fn prepare(
-        &self,
-        running: &Running,
+    pub(in crate::service) async fn prepare(
+        self,
         id: WriteId,
         level: u8,
         write: Proposed<'_>,
         deadline: Instant,
     ) -> Result<Reservation, Error> {
+        let running = self.running;
         running.check_cluster(id.cluster)?;
         if level != ANY_LEVEL {
-            self.require_level(running, level, deadline).await?;
+            running.require_level(self.runtime, level, deadline).await?;
         }
 
         // The log answers a retry with the recorded outcome.
-        if let Some(refusal) = self.lack_of_memory(running, write)
+        if let Some(refusal) = self.lack_of_memory(write)
             && !running.node.has_outcome(id.session, id.sequence)
         {
             return Err(refusal.into());
         }
 
-        let mut reservation = match self.reserve_roughly(running, write) {
+        let mut reservation = match self.reserve_roughly(write) {
             Some(reservation) => reservation,
             None => {
-                let check = ExactCheck { service: self, running, id, write, deadline, estimate: None };
+                let check = ExactCheck { space: self, id, write, deadline, estimate: None };
                 // Boxed so that the frequent requests are small.
                 Box::pin(check.reserve()).await?
             }
@@ -81,28 +80,26 @@ impl Service {
     }
 
     /// Returns the refusal of a write whose lease or whose history has no memory. New keys are a [`Limit`].
-    fn lack_of_memory(&self, running: &Running, write: Proposed<'_>) -> Option<KvError> {
+    fn lack_of_memory(self, write: Proposed<'_>) -> Option<KvError> {
         let grants_lease = matches!(write, Proposed::Native(transaction) if transaction.grant_ms.is_some());
         if grants_lease && self.memory.refuses_leases() {
-            return Some(self.no_memory(self.memory.usage(&running.node)));
+            return Some(self.no_memory(self.memory.usage(&self.running.node)));
         }
-        (self.memory.is_history_full(&running.node) && write.size().is_some()).then_some(MEMORY_BUSY)
+        (self.memory.is_history_full(&self.running.node) && write.size().is_some()).then_some(MEMORY_BUSY)
     }
 
-    /// Reserves room as if all keys of a write were new. Returns `None` if it needs an exact check.
-    fn reserve_roughly(&self, running: &Running, write: Proposed<'_>) -> Option<Reservation> {
-        if self.keys.prefix_quotas.is_used()
-            && !Limit::of_prefixes(&self.keys.prefix_quotas.all(), write).is_empty()
-        {
+    /// Reserves space as if all keys of a write were new. Returns `None` if it needs an exact check.
+    fn reserve_roughly(self, write: Proposed<'_>) -> Option<Reservation> {
+        if self.prefix_quotas.is_used() && !Limit::of_prefixes(&self.prefix_quotas.all(), write).is_empty() {
             return None;
         }
 
-        let node = &running.node;
+        let node = &self.running.node;
         let mut reservation = Reservation::default();
-        if self.cluster.quota.applies(node)
+        if self.store_quota.applies(node)
             && let Some(size) = write.size()
         {
-            reservation.others.push(self.cluster.quota.charge(node, size as u64)?);
+            reservation.others.push(self.store_quota.charge(node, size as u64)?);
         }
 
         let mut size = 0;
@@ -116,8 +113,7 @@ impl Service {
 
 /// Check of one attempt against an up-to-date state.
 struct ExactCheck<'a> {
-    service: &'a Service,
-    running: &'a Running,
+    space: Space<'a>,
     id: WriteId,
     write: Proposed<'a>,
     deadline: Instant,
@@ -132,47 +128,47 @@ struct Estimate {
 
 impl ExactCheck<'_> {
     async fn reserve(mut self) -> Result<Reservation, KvError> {
-        let Self { service, running, write, deadline, .. } = self;
+        let Self { space, write, deadline, .. } = self;
         // All writes take the limits in this order, so no two wait for each other's charges.
-        let quotas = service.keys.prefix_quotas.all();
+        let quotas = space.prefix_quotas.all();
         let mut limits = Limit::of_prefixes(&quotas, write);
         limits.extend([Limit::Store, Limit::Index]);
         self.catch_up(&limits).await?;
 
         let mut reservation = Reservation::default();
         for limit in limits {
-            if matches!(limit, Limit::Store) && !service.cluster.quota.arm(running, deadline).await? {
+            if matches!(limit, Limit::Store) && !space.store_quota.arm(space.running, deadline).await? {
                 continue;
             }
-            let charge = service.runtime.timeout_at(deadline, self.charge(limit)).await;
+            let charge = space.runtime.timeout_at(deadline, self.charge(limit)).await;
             reservation.others.extend(charge.map_err(|_| KvError::Deadline)??);
         }
 
         // A forwarded write stays on its way if its caller leaves, so only its outcome may end the charges.
         if !reservation.others.is_empty() {
-            scope::run_to_end(&service.runtime);
+            scope::run_to_end(space.runtime);
         }
         Ok(reservation)
     }
 
     /// Charges the write to one limit, or refuses it. Returns `None` if it passes without a charge.
     async fn charge(&mut self, limit: Limit<'_>) -> Result<Option<Charge>, KvError> {
-        let Self { service, running, deadline, .. } = *self;
-        // Overwrites do not queue behind the writes that wait for room.
+        let Self { space, deadline, .. } = *self;
+        // Overwrites do not queue behind the writes that wait for space.
         if let Demand { needed: None, charge: 0 } = self.demand(limit)? {
             return Ok(None);
         }
 
-        let in_flight = limit.in_flight(service);
+        let in_flight = limit.in_flight(space);
         let _first = in_flight.turnstile.lock().await;
         loop {
-            let usage = limit.usage(service, running).await?;
+            let usage = limit.usage(space).await?;
             let demand = self.demand(limit)?;
             if demand.exceeds(usage) {
                 if self.is_exempt(limit)? {
                     return Ok(None);
                 }
-                return Err(limit.refuse(service, running, usage, deadline).await);
+                return Err(limit.refuse(space, usage, deadline).await);
             }
             if demand.charge == 0 || plant::IN_FLIGHT_UNCOUNTED.is_planted() {
                 return Ok(None);
@@ -192,20 +188,20 @@ impl ExactCheck<'_> {
 
     /// Returns whether the write passes although it does not fit.
     fn is_exempt(&mut self, limit: Limit<'_>) -> Result<bool, KvError> {
-        let Self { service, running, id, .. } = *self;
+        let Self { space, id, .. } = *self;
         // The log answers a retry with the recorded outcome. If an earlier attempt is still in flight at another node, the
         // refusal holds only for this one, and the sender's `Doubt` keeps the outcome open.
-        if running.node.has_outcome(id.session, id.sequence) {
+        if space.running.node.has_outcome(id.session, id.sequence) {
             return Ok(true);
         }
         Ok(matches!(limit, Limit::Index)
-            && service.keys.lock_reserve.admit(running, self.effects()?, service.runtime.now()))
+            && space.lock_reserve.admit(space.running, self.effects()?, space.runtime.now()))
     }
 
     /// Waits until the node has applied all committed writes, and releases the charges of the attempts that had ended.
     async fn catch_up(&self, limits: &[Limit<'_>]) -> Result<(), KvError> {
-        let node = &self.running.node;
-        let in_flight = limits.iter().map(|limit| limit.in_flight(self.service));
+        let node = &self.space.running.node;
+        let in_flight = limits.iter().map(|limit| limit.in_flight(self.space));
         let watermarks: Vec<_> = in_flight.map(|in_flight| (in_flight, in_flight.watermark())).collect();
 
         // A write of unknown outcome may be in the leader's log beyond the commit index. Any later entry decides it.
@@ -235,7 +231,7 @@ impl ExactCheck<'_> {
     /// Returns the effects on the present state. They are kept, because a large transaction may concern many limits.
     fn effects(&mut self) -> Result<&[Effects; 2], KvError> {
         let kept = self.estimate.take();
-        let estimate = self.running.node.look(|rows, applied| match kept {
+        let estimate = self.space.running.node.look(|rows, applied| match kept {
             Some(kept) if kept.revision == applied.revision => Ok(kept),
             _ => self.write.effects(rows).map(|branches| Estimate { revision: applied.revision, branches }),
         });

@@ -153,7 +153,7 @@ pub(crate) async fn versions(
     deadline: Instant,
 ) -> Result<HistoryReply, KvError> {
     let VersionsRequest { key, before, limit } = request;
-    service.require_versions(running, deadline).await?;
+    running.require_versions(&service.runtime, deadline).await?;
     if let Some(At { cluster: Some(cluster), .. }) = before {
         running.check_lineage(cluster)?;
     }

@@ -17,6 +17,7 @@ use crate::machine::{keys, row_key};
 use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
+use crate::service::aside;
 use crate::service::{Running, Service};
 
 impl Service {
@@ -31,7 +32,7 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
         let work = async {
-            let reply = self.aside(count(running.clone(), request, deadline)).await?;
+            let reply = aside(&self.workers, count(running.clone(), request, deadline)).await?;
             let quotas = self.quotas_around(running, &login, &range.from).await?;
             Ok::<_, KvError>(SpaceReply { quotas, ..reply })
         };
@@ -59,7 +60,7 @@ impl Service {
             let overlaps = quota.prefix.starts_with(prefix) || prefix.starts_with(&quota.prefix);
             let keys = KeyRange::of_prefix(quota.prefix.clone());
             if overlaps && running.node.look(|rows, _| access::may_read_range(rows, login, keys)) {
-                let used = self.quota_use(running, quota).await?;
+                let used = self.space(running).quota_use(quota).await?;
                 found.push(QuotaStatus {
                     prefix: String::from_utf8_lossy(&quota.prefix).into_owned(),
                     keys: used.keys,

@@ -150,7 +150,7 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             let level = if txn.size() > VALUE_SIZE_MAX { LEVEL_HUGE } else { ANY_LEVEL };
-            let reservation = self.prepare(running, id, level, Proposed::Etcd(txn), deadline).await?;
+            let reservation = self.space(running).prepare(id, level, Proposed::Etcd(txn), deadline).await?;
             let record = self.propose_txn(running, id, txn, &login, deadline).await;
             reservation.complete(&record);
             settled(running, &record?, txn, reading, reader, deadline).await

@@ -1,4 +1,5 @@
-//! Sessions and writes.
+//! A client's write on its way to the log: admission, the check of its session and of space, and the proposal. Also opens and
+//! closes sessions.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use kv_client_protocol::api::{
 use kv_port::{Commit, Error};
 use raft_node::outcome::OpenOutcome;
 use rpc_core::rpc::{CallError, CallOutcome};
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
+use super::limits::Space;
 use super::prepare::{ANY_LEVEL, Proposed};
 use super::results::Settled;
-use super::{bound_leases, owners, results};
+use super::{KeysState, bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
 use crate::machine::levels::{self, LEVEL_LARGE, LEVEL_TERMS};
@@ -47,7 +49,9 @@ impl Service {
         let admitted = self.admit(origin, Operation::OpenSession).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let user = admitted.access.direct_user().map(str::to_owned);
-        admitted.serve(open_session(self, running, request, user.as_deref(), deadline)).await
+        admitted
+            .serve(open_session(&self.runtime, &self.keys, running, request, user.as_deref(), deadline))
+            .await
     }
 
     /// Writes, in one attempt.
@@ -61,10 +65,10 @@ impl Service {
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let (login, put) = (admitted.access.login.clone(), access::put_key(&op));
-        let owned = self.check_session(&admitted, id.session).await;
+        let owned = self.keys.owners.check_request(&admitted, id.session).await;
         let work = async {
             owned?;
-            let mut answer = write(self, running, id, op, &login, deadline).await?;
+            let mut answer = write(self.space(running), id, op, &login, deadline).await?;
             access::hide_written(&running.node, &login, put.as_ref(), &mut answer.reply);
             Ok::<_, Error>(answer)
         };
@@ -79,7 +83,7 @@ impl Service {
     ) -> Result<Resolved, Error> {
         let admitted = self.admit(origin, Operation::Resolve).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let owned = self.check_session(&admitted, request.session).await;
+        let owned = self.keys.owners.check_request(&admitted, request.session).await;
         let work = async {
             match owned {
                 Ok(()) => Ok(resolve(running, request, deadline).await?),
@@ -95,14 +99,15 @@ impl Service {
 
 /// Opens a session. `user` is connected with its own key, and owns the session.
 async fn open_session(
-    service: &Service,
+    runtime: &Runtime,
+    keys: &KeysState,
     running: &Running,
     request: OpenRequest,
     user: Option<&str>,
     deadline: Instant,
 ) -> Result<Opened, KvError> {
     let cluster = running.cluster()?;
-    let permit = service.runtime.timeout_at(deadline, service.keys.opens.acquire()).await;
+    let permit = runtime.timeout_at(deadline, keys.opens.acquire()).await;
     let busy = KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS };
     let _permit = permit.ok().and_then(Result::ok).ok_or(busy)?;
     let (opened, lifetime) = match user {
@@ -131,18 +136,19 @@ async fn open_session(
 /// Answers immediately, and closes the session in the background, even if the caller has disconnected. A
 /// session that cannot be closed expires.
 pub(crate) async fn close_session(
-    service: &Service,
+    runtime: &Runtime,
+    keys: &KeysState,
     running: &Running,
     request: CloseRequest,
 ) -> Result<(), KvError> {
     running.check_cluster(request.cluster)?;
-    let closing = Arc::clone(&service.keys.closing);
+    let closing = Arc::clone(&keys.closing);
     if closing.fetch_add(1, Ordering::Relaxed) >= CLOSES_MAX {
         closing.fetch_sub(1, Ordering::Relaxed);
         return Ok(());
     }
-    let (node, deadline) = (running.node.clone(), service.runtime.now() + CLOSE_TIME_MAX);
-    service.runtime.spawn("session close", async move {
+    let (node, deadline) = (running.node.clone(), runtime.now() + CLOSE_TIME_MAX);
+    runtime.spawn("session close", async move {
         let outcome = node.close_session(request.session, deadline).await;
         tracing::debug!(session = request.session, ?outcome, "session closed");
         closing.fetch_sub(1, Ordering::Relaxed);
@@ -151,15 +157,15 @@ pub(crate) async fn close_session(
 }
 
 async fn write(
-    service: &Service,
-    running: &Running,
+    space: Space<'_>,
     id: WriteId,
     op: WriteOp,
     sender: &Login,
     deadline: Instant,
 ) -> Result<WriteAnswer, Error> {
+    let running = space.running;
     let level = if is_large(&op) { LEVEL_LARGE } else { ANY_LEVEL };
-    let reservation = service.prepare(running, id, level, Proposed::Keys(&op), deadline).await?;
+    let reservation = space.prepare(id, level, Proposed::Keys(&op), deadline).await?;
 
     let answer = if proposal::needs_leader(&running.node, &op)
         && let Some(leader) = running.node.leader_address()
@@ -214,14 +220,14 @@ async fn ask_leader(
     }
 }
 
-pub(crate) async fn commit(
-    service: &Service,
-    running: &Running,
+pub(in crate::service) async fn commit(
+    space: Space<'_>,
     id: WriteId,
     commit: Commit,
     sender: &Login,
     deadline: Instant,
 ) -> Result<Settled, Error> {
+    let Space { running, runtime, .. } = space;
     let Commit { transaction, terms, is_bound, increments } = commit;
     let level = match terms {
         _ if !increments.is_empty() => levels::of_increments(&increments),
@@ -230,16 +236,14 @@ pub(crate) async fn commit(
         None => LEVEL_VERSIONS,
     };
     let spelled = increments.spelled_out(&transaction);
-    let reservation = service.prepare(running, id, level, Proposed::Native(&spelled), deadline).await?;
+    let reservation = space.prepare(id, level, Proposed::Native(&spelled), deadline).await?;
 
     let attempt = proposal::Attempt::new(id, &(&transaction, &terms, is_bound, &increments))?;
     let terms = match terms {
-        None if is_bound && transaction.grant_ms.is_some() => {
-            bound_leases::terms(&service.runtime, &running.node)?
-        }
+        None if is_bound && transaction.grant_ms.is_some() => bound_leases::terms(runtime, &running.node)?,
         terms => terms,
     };
-    wait_until_moved(service, running, &transaction, terms.as_ref(), deadline).await?;
+    wait_until_moved(runtime, running, &transaction, terms.as_ref(), deadline).await?;
     let command = match terms {
         terms if !increments.is_empty() => {
             TransactionCommand::Increment(transaction.clone(), terms, increments.clone())
@@ -256,7 +260,7 @@ pub(crate) async fn commit(
 /// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a
 /// matter of time once all members are updated.
 async fn wait_until_moved(
-    service: &Service,
+    runtime: &Runtime,
     running: &Running,
     transaction: &Transaction,
     terms: Option<&Terms>,
@@ -265,10 +269,10 @@ async fn wait_until_moved(
     // Polled, because this happens only after an update, and moved keys are no changes that a watch reports.
     let is_plain = || running.node.look(|rows, _| uses_plain(rows, transaction, terms));
     while is_plain().map_err(|error| KvError::Disk { reason: error.to_string() })? {
-        if service.runtime.now() >= deadline {
+        if runtime.now() >= deadline {
             return Err(KvError::Denied { reason: results::sentence(Rejection::PlainKeys) });
         }
-        service.runtime.sleep(MOVE_PAUSE).await;
+        runtime.sleep(MOVE_PAUSE).await;
     }
     Ok(())
 }

@@ -29,9 +29,9 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             if grant.id < 0 {
-                self.require_level(running, LEVEL_BULK, deadline).await?;
+                running.require_level(&self.runtime, LEVEL_BULK, deadline).await?;
             }
-            write::commit(self, running, id, commit, &login, deadline).await
+            write::commit(self.space(running), id, commit, &login, deadline).await
         };
         admitted.serve_as(work, results::committed).await
     }

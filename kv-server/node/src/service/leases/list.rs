@@ -18,7 +18,7 @@ pub(crate) async fn list(
     request: LeasesRequest,
     deadline: Instant,
 ) -> Result<LeasesReply, KvError> {
-    service.require_versions(running, deadline).await?;
+    running.require_versions(&service.runtime, deadline).await?;
     let LeasesRequest { from, limit, keys, consistency } = request;
     let limit = limit.clamp(1, PAGE_KEYS_MAX) as usize;
     let page = |rows: &dyn VersionsRead| {

@@ -44,7 +44,7 @@ impl Service {
             if let Some(cluster) = cluster {
                 running.check_lineage(cluster)?;
             }
-            self.require_versions(running, deadline).await?;
+            running.require_versions(&self.runtime, deadline).await?;
             self.renew_admitted(running, &login, leases, deadline).await
         };
         admitted.serve(work).await

@@ -68,11 +68,11 @@ impl Service {
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
-        let owned = self.check_session(&admitted, id.session).await;
+        let owned = self.keys.owners.check_request(&admitted, id.session).await;
         let work = async {
             owned?;
             let level = if matches!(change, AuthChange::SetKey { .. }) { LEVEL_KEYS } else { LEVEL_USERS };
-            self.prepare(running, id, level, Proposed::NoKeys, deadline).await?;
+            self.space(running).prepare(id, level, Proposed::NoKeys, deadline).await?;
             let attempt = proposal::Attempt::new(id, &without_password(&change))?;
             let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
             changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)
@@ -181,7 +181,7 @@ impl Service {
         password: String,
         deadline: Instant,
     ) -> Result<(), KvError> {
-        self.require_level(running, LEVEL_LOGINS, deadline).await?;
+        running.require_level(&self.runtime, LEVEL_LOGINS, deadline).await?;
         let password = self.users.passwords.store(&self.runtime, password, deadline).await?;
         let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
         let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;

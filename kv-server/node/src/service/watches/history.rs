@@ -30,7 +30,7 @@ impl KvAudit for Service {
             &ChangesRequest { keys, after, wait_ms, previous: false },
         );
         let work = async move {
-            self.require_versions(running, deadline).await?;
+            running.require_versions(&self.runtime, deadline).await?;
             read::reach(running, after, deadline).await?;
             let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
             Ok::<_, Error>(AuditReply {

@@ -125,7 +125,7 @@ impl LongPoll<'_> {
         let Self { service, running, deadline, .. } = *self;
         if self.previous {
             // Only the history has the states before the changes.
-            service.require_versions(running, deadline).await?;
+            running.require_versions(&service.runtime, deadline).await?;
         }
         reach(running, needed, deadline).await?;
         if self.is_plain_after(self.from.revision_before()) {

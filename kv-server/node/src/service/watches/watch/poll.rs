@@ -12,6 +12,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use crate::service::admit::admission::Client;
 use crate::service::admit::labels::Sender;
+use crate::service::aside;
 use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
 use crate::service::{Running, Service};
 
@@ -77,7 +78,8 @@ impl LongPoll<'_> {
         if !service.admission.turns.begin(size) {
             service.admission.turns.wait(size, self.deadline).await?;
         }
-        let loaded = service.runtime.timeout_at(self.deadline, service.aside(load(source, pages, read)));
+        let loaded =
+            service.runtime.timeout_at(self.deadline, aside(&service.workers, load(source, pages, read)));
         Ok(Found { changes: loaded.await.map_err(|_| KvError::Deadline)??, next })
     }
 
@@ -92,7 +94,7 @@ impl LongPoll<'_> {
         subscriber.add_from(ID, &self.keys, selection, self.from)?;
         tokio::select! {
             biased;
-            planned = service.aside(wait(subscriber, service.runtime.clone(), self.end, self.deadline)) => planned,
+            planned = aside(&service.workers, wait(subscriber, service.runtime.clone(), self.end, self.deadline)) => planned,
             _ = service.draining.wait() => Err(KvError::Draining.into()),
             () = hub.leaderless.notified() => Err(KvError::NoQuorum.into()),
         }
