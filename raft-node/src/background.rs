@@ -2,7 +2,7 @@
 //! sessions, purge the log, complete changes of an earlier leader, compare the state with that of the other
 //! members, log events, and detect the end of the node.
 //!
-//! This room serves no request.
+//! This module serves no request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Rules that this crate adds to openraft's, without I/O: the life of a node, nodes with old data,
+//! Rules that this crate adds to openraft's, without I/O: bootstrapping and joining, nodes with old data,
 //! the lease of a leader, the age of the state, and the cluster clock.
 //!
 //! This crate uses exactly openraft 0.10.2, because its patch releases change interfaces and timing. Messages

@@ -13,7 +13,16 @@
 //! - `node`: the public type [`Node`]
 //! - `compat`: what only earlier releases need
 //!
-//! Below them are two crates: [`disk`], and the type configuration of openraft with the log format ([`command`]).
+//! openraft calls this crate through four adapters, each in the layer that it belongs to:
+//!
+//! | adapter | file |
+//! | --- | --- |
+//! | network | `src/network/raft_network.rs` |
+//! | log store | `src/storage/log/raft_log_storage.rs` |
+//! | state machine | `src/state/host/raft_state_machine.rs` |
+//! | runtime | `type-config/src/raft_runtime.rs` |
+//!
+//! Below the modules are two crates: [`disk`], and the type configuration of openraft with the log format ([`command`]).
 //! Nothing here knows keys, command lines or HTTP.
 
 mod background;

@@ -1,5 +1,5 @@
-//! Lifecycle of a node: from an empty folder, through contact with other nodes, to a member with a running
-//! Raft, and to its end.
+//! Lifecycle of a node: from an empty directory, through contact with other nodes, to a member with a running
+//! Raft, and its shutdown.
 //!
 //! `survey` asks the other nodes, and `course` acts on the [decision](crate::consensus::decision).
 //!
@@ -7,7 +7,7 @@
 //! Only one change is made at a time. Raft does not exist before the node knows its cluster, so a node that
 //! must not vote cannot vote.
 //!
-//! This room serves no request, and leaves its decisions to `consensus`.
+//! This module serves no request, and leaves its decisions to `consensus`.
 
 mod admission;
 mod catch_up;

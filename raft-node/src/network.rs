@@ -1,7 +1,7 @@
 //! Calls from this node to other members: addresses, headers, deadlines and lanes. The messages are in
 //! [`messages`].
 //!
-//! This room does not know why a call is made.
+//! This module only carries calls; other modules decide when to make them.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -215,7 +215,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(running) = self.lifecycle.running() {
             self.describe(running, &mut status);
         }
-        if self.lifecycle.is_rival_cluster() {
+        if self.lifecycle.is_premature() {
             // Its Raft may have a quorum, but the node must not look ready.
             status.leader = None;
         }

@@ -1,4 +1,4 @@
-//! A node's reports about itself: measures, traces and its status. These types know neither the storage nor the network.
+//! A node's reports about itself: metrics, traces and its status. These types know neither the storage nor the network.
 
 pub mod measure;
 #[doc(hidden)]

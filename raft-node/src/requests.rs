@@ -1,7 +1,7 @@
 //! Requests to a node: writes, reads, backups, and changes of the members. Any node accepts them, and asks
 //! the leader if necessary.
 //!
-//! This room does not interpret the commands of the state machine.
+//! This module does not interpret the commands of the state machine.
 
 pub mod backup;
 mod batcher;

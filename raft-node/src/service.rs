@@ -1,7 +1,7 @@
 //! Methods that a node serves to other nodes. Each one checks the header, and then calls openraft or this
 //! crate.
 //!
-//! This room serves no client.
+//! This module serves no client.
 
 mod snapshots;
 mod streams;

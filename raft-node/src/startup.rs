@@ -1,4 +1,4 @@
-//! The decision about a node's life, for the program that runs the node. It is internal, and may change.
+//! The decision to bootstrap, join or resume, for the program that runs the node. It is internal, and may change.
 
 pub use crate::consensus::decision::comparison::{Comparison, Extent};
 pub use crate::consensus::decision::facts::StartupSettings;

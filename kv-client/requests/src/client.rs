@@ -1,6 +1,6 @@
 //! Client with three outcomes of a write: committed, not committed, or unknown.
 //!
-//! This room says what is asked. The choice of a node and the retries belong to `request`.
+//! This module builds the requests. The choice of a node and the retries belong to `request`.
 
 pub(crate) mod audit;
 mod auth;

@@ -1,4 +1,4 @@
-//! The way of one request: its session, the choice of a node, the attempts, and what they prove. It does not know what is asked.
+//! Sends one request: its session, the choice of a node, retries, and what failed attempts prove. It does not look at its content.
 
 pub(crate) mod inner;
 pub(crate) mod ledger;

@@ -6,7 +6,7 @@
 //! All workers see each flow that needs one. To spare the store their claims, they take turns: the id of the
 //! flow determines who tries first, and the others wait a moment longer each.
 //!
-//! This room does not know what the steps of a flow do.
+//! This module does not know what the steps of a flow do.
 
 mod claims;
 mod cover;

@@ -1,4 +1,4 @@
-//! Search for a chain that really has a state: it is read whole, and damaged pieces are avoided if that is possible.
+//! Finds a chain that can be restored: it is read in full, and damaged pieces are avoided if that is possible.
 
 use chrono::{DateTime, SecondsFormat};
 

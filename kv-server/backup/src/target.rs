@@ -1,4 +1,4 @@
-//! Place where backups are kept: a flat set of named objects that never change.
+//! Storage for backups: a flat set of named objects that never change.
 
 use std::fmt;
 use std::io;

@@ -7,7 +7,7 @@
 //! - `keys`, `watch`, `lease`, `election`, `auth`, `operator`: the methods, each for both encodings
 //! - `fuzzing`: tests of the decoders
 //!
-//! This room knows neither sockets nor the plain API.
+//! This module knows neither sockets nor the plain API.
 
 mod auth;
 pub(crate) mod call;

@@ -11,7 +11,7 @@
 //! key <64 hex digits>     or once, before it closes:     refused <reason>
 //! ```
 //!
-//! This room serves no client, and does not know the node.
+//! This module serves no client, and does not know the node.
 
 mod caller_address;
 mod door;

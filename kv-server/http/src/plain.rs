@@ -1,6 +1,6 @@
-//! Plain requests, for people with `curl`: `/kv/KEY`, `/watch/PREFIX`, `/resolve/TOKEN`, `/flows/ID`.
+//! The plain HTTP API, for `curl`: `/kv/KEY`, `/watch/PREFIX`, `/resolve/TOKEN`, `/flows/ID`.
 //!
-//! This room knows neither sockets nor etcd's messages.
+//! This module knows neither sockets nor etcd's messages.
 
 mod browse;
 mod event_id;

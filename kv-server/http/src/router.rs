@@ -1,6 +1,6 @@
-//! Choice of the request by its path, after the checks that all requests have in common.
+//! Routes a request by its path, after the checks that all requests have in common.
 //!
-//! This room knows no socket, and performs no request about keys.
+//! This module uses no socket, and does not read or write keys.
 
 use std::future::ready;
 use std::ops::ControlFlow::{self, Break, Continue};

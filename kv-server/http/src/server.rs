@@ -1,6 +1,6 @@
-//! Connections: from the listening socket to the requests on it, and the end of all of them.
+//! Accepts connections, serves HTTP on them, and closes them at shutdown.
 //!
-//! This room leaves the meaning of a request to the router.
+//! This module leaves the meaning of a request to the router.
 
 mod facts;
 mod socket_diag;

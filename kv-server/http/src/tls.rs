@@ -1,6 +1,6 @@
 //! TLS for connections: the certificate of the port, and its replacement while the port serves.
 //!
-//! This room knows neither requests nor files.
+//! This module knows neither requests nor files.
 
 pub(crate) mod certificates;
 pub(crate) mod clients;

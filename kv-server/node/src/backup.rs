@@ -1,7 +1,7 @@
-//! Backups that make themselves: while a node leads, it uploads the changes every few seconds, and a full snapshot
-//! now and then. The other nodes verify what has arrived.
+//! Continuous backups: the leader uploads the changes every few seconds, and a full snapshot
+//! on a schedule. The other nodes verify the uploads.
 //!
-//! Nothing here is on the way of a write. The uploader is a reader like a watch: it takes the changes of keys from the
+//! Nothing here delays a write. The uploader is a reader like a watch: it takes the changes of keys from the
 //! history, and those of leases and users from the node's notes. Both are bounded. If it falls behind them, there is a
 //! *gap*, and it begins again with a full snapshot.
 //!
@@ -11,8 +11,8 @@
 //! - Pieces belong together if the lineage (raft-node/STORAGE.md) of one has the other. Names and times only
 //!   find them.
 //! - The nodes talk about backups through the target. A verifier leaves notices there for the leader and for
-//!   a later restore, and a reader leaves a hold for the retention. So each of them knows exactly what is
-//!   true of the place that it reads.
+//!   a later restore, and a reader leaves a hold for the retention. So each of them sees the state of
+//!   the target that it actually reads.
 
 use std::sync::Arc;
 use std::time::Duration;

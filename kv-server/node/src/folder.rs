@@ -1,7 +1,7 @@
-//! The data folder of a node, before its storage is opened. The program and the simulation both run this.
+//! The data directory of a node, before its storage is opened. The binary and the simulation both run this.
 //!
-//! **A node never serves a state that is older or emptier than one it can see, unless an order for this very start says
-//! so.** A file that an earlier start has left is evidence, never an order.
+//! **A node never serves a state that is older or emptier than one it can see, unless an operator allows that for
+//! this start.** A file that an earlier start has left is evidence, but does not count as permission.
 //!
 //! `state` reads a [`Volume`] into one [`FolderState`], `decision` turns that and the [`Orders`] into a [`Step`], and
 //! [`DataFolder`] takes the step. Each change is durable before the next one begins, so a power cut or a full disk leaves a

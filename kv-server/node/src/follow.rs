@@ -1,4 +1,4 @@
-//! Following a source, which is etcd or another cluster of this store, and being one.
+//! Replication between clusters, on both sides. The source is etcd or another cluster of this store.
 //!
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
 //!
@@ -20,7 +20,7 @@
 //!
 //! Every read of keys passes `Follow::read`. On other clusters, that costs one test of a bit.
 //!
-//! This room knows no HTTP: the program supplies the client for etcd.
+//! This module does not use HTTP: the binary supplies the client for etcd.
 
 pub(crate) mod cluster;
 mod difference;

@@ -1,12 +1,12 @@
 //! Replicated state machine: keys and values with put, delete, compare-and-set, transactions and leases.
 //!
 //! The result of a command depends only on the rows, the command, its revision and the cluster clock. The
-//! machine does not know sessions: the host decides which write is applied, and applies it once. The types
+//! machine does not know sessions: `raft-node` decides which write is applied, and applies it once. The types
 //! here are durable formats, in the log and in the rows. Any change to them needs a new format number.
 //!
-//! This file has the commands and rows of format level 0, and `levels` says when each other part applies:
+//! This file checks a command, and passes it to its module. `levels` says from which format level each one applies:
 //! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
-//! - commands: `native_txn`, `etcd_txn` and `compaction`
+//! - commands: `put_delete_cas`, `native_txn`, `etcd_txn` and `compaction`
 //! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
 //! - whole states: `export`, `import`, `replay`, and the digest of their `unversioned` rows
 
@@ -24,8 +24,8 @@ pub use self::command::key_command::{CommandAnswer, Expect, KeyCommand};
 use self::digest::Digest;
 pub use self::keys::plain_row::{Row, row, rows_of};
 use self::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
+use self::put_delete_cas::VersionedKeys;
 use self::put_delete_cas::level0::PlainKeys;
-use self::put_delete_cas::{VersionedKeys, change};
 use crate::machine::levels::{
     LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN,
 };
@@ -155,7 +155,7 @@ impl StateMachine for KvMachine {
     fn apply(&self, context: &ApplyContext, rows: &mut dyn Rows, command: &Bytes) -> io::Result<Bytes> {
         let answer = match KeyCommand::decode(command) {
             Some(command) if command.is_within_limits(0) => {
-                change(&mut PlainKeys(context.revision, rows), command)?
+                put_delete_cas::apply(&mut PlainKeys { rows, revision: context.revision }, command)?
             }
             _ => CommandAnswer::Refused,
         };
@@ -258,7 +258,7 @@ impl KvMachine {
             Decoded::Keys(command)
                 if command.is_within_limits(moment.level) && command.count() <= native_txn::STEPS_MAX =>
             {
-                return change(&mut VersionedKeys(moment.level, rows), command)?
+                return put_delete_cas::apply(&mut VersionedKeys { rows, level: moment.level }, command)?
                     .encode()
                     .map_err(io::Error::other);
             }

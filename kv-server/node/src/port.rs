@@ -1,10 +1,10 @@
-//! Node for its HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
+//! Serves the requests of the HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
 //!
 //! A request runs on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
-//! and is repeated while the node cannot serve it (`repeat`). A write has a name in one of the node's sessions (`writer`).
+//! and is repeated while the node cannot serve it (`repeat`). A write gets a sequence number in one of the node's sessions (`writer`).
 //! What the node knows without waiting is read at once.
 //!
-//! This room knows neither HTTP nor the encodings of its APIs.
+//! This module knows neither HTTP nor the encodings of its APIs.
 
 mod handle;
 mod loading;

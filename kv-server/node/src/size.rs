@@ -1,17 +1,17 @@
-//! Clusters with a size: the members are numbered from 0, and have their addresses from one [`Pattern`].
+//! Clusters with a fixed size (`--size`): the members are numbered from 0, and have their addresses from one [`Pattern`].
 //!
 //! The settings of the nodes may differ for a long time, as in a rolling update. So no node acts on its own:
 //!
 //! - The size that counts is in the log, and only an operator changes it (`kv-client member resize`). Only that request
 //!   removes members. Until the first one, a new node's own setting decides whether it is added.
-//! - A node without a vote asks the leader for its place (`applicant`). The leader adds it, lets it replace its lost
-//!   self, or tells it why not.
+//! - A node without a vote applies to the leader (`applicant`). The leader adds it, lets it replace the member whose
+//!   data it has lost, or refuses with a reason.
 //! - The leader decides both kinds of request by the pure functions of `plan`, one request at a time
 //!   (`service::cluster::size`).
 //!
 //! A new cluster forms as any other: when all numbers below the setting have answered that they are empty.
 //!
-//! This room knows neither keys nor the rights of clients.
+//! This module knows neither keys nor the rights of clients.
 
 pub(crate) mod applicant;
 mod pattern;

@@ -1,11 +1,11 @@
-//! One process of a node, from its folder to its end. The program and the simulation both run this.
+//! Starts a node from its data directory, and runs it until it stops. The binary and the simulation both run this.
 //!
 //! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
-//! from then on. This module supplies their settings, gets the node its place in the cluster (`rejoin`), and says what
+//! from then on. This module supplies their settings, re-adds a node that lost its data (`rejoin`), and says what
 //! an operator has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`),
 //! and may give up damaged data for a copy from the others (`rebuild`, `old_copies`).
 //!
-//! This room parses no flags, and prints nothing itself.
+//! This module parses no flags, and prints nothing itself.
 
 mod advice;
 mod ending;

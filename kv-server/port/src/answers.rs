@@ -1,8 +1,8 @@
 //! Memory for answers, from the moment that their values are loaded until their bytes have left.
 //!
 //! Code that loads values holds a [`Reservation`] for them until it hands the encoded answer to the port. The port then
-//! charges the bytes themselves ([`Reader::charge`]). Rooms wait for memory; charges never do, and delay later rooms
-//! instead.
+//! charges the bytes themselves ([`Reader::charge`]). A reservation waits for memory. A charge never does, and delays
+//! later reservations instead.
 //!
 //! Each connection is one [`Reader`]. These rules keep memory available for those that take their answers:
 //! - The last quarter is for small answers.

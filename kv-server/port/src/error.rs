@@ -1,4 +1,4 @@
-//! Errors of requests, as values. They become text at a wire: in an answer of the port, or in a [`KvError`].
+//! Errors of requests, as values. They become text when they are sent: in an answer of the port, or in a [`KvError`].
 
 use std::fmt;
 

@@ -2,9 +2,9 @@
 //!
 //! This crate is internal to `kv-server` and `kv-http`, and may change in any release. Programs use `kv-client`.
 //!
-//! Errors are values, and become text only at a wire. The port has no queue of requests, only its memory
+//! Errors are values, and become text only when they are sent. The port has no queue of requests, only its memory
 //! budget: code that loads values holds a `Reservation` (`answers`), and the port charges the encoded bytes until
-//! they have left. A request never waits for a room while it holds its turn at the node.
+//! they have left. A request never waits for a reservation while it holds a slot in the node's admission.
 
 #![doc(hidden)]
 

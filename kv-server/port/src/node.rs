@@ -1,4 +1,4 @@
-//! Node as its port sees it.
+//! The trait through which the HTTP port calls its node.
 
 use std::fs::File;
 use std::future::{Ready, ready};

@@ -1,4 +1,4 @@
-//! The one decision about a node's life: found, join, resume, wait, refuse or leave.
+//! Decides whether a node bootstraps (*founds*) a cluster, joins, resumes, waits, refuses to start, or leaves.
 //!
 //! [`decide`] has no I/O and no memory. A node calls it again whenever it hears another one, for as long as it runs.
 //!
@@ -18,14 +18,14 @@
 //! | empty | a listed node has a cluster, or a cluster claims it | join |
 //! | | all listed nodes are empty, with the same list and token, and none has met a cluster with data, or all have set data aside | the lowest id founds |
 //! | restored | a cluster with a quorum that began with the same state | leave, and join it |
-//! | | an upstart | treat it as an empty node, or wait if it may have more writes |
+//! | | a premature cluster | treat it as an empty node, or wait if it may have more writes |
 //! | | any other cluster with a quorum | refuse, and from then on need the word of all members |
 //! | | another restored state, or a lower id that is restored or silent | wait |
 //! | | none of these | resume, as a cluster of one |
 //! | member | a copy of itself at its address, or a node that has replaced it | refuse |
 //! | | a committed change of the members that its own log contradicts | leave |
 //! | | a member with other committed entries, which has the quorum or shows that this folder is an older copy | leave |
-//! | | a takeover or a restore beside which it is an upstart | answer no client, also after a restart, and leave once that serves |
+//! | | a takeover or a restore beside which it is premature | answer no client, also after a restart, and leave once that serves |
 //! | | a successor that provably serves all its changes and more; or nothing of one that has superseded it before | refuse |
 //! | | a stronger rival with a quorum; as a lone founder without writes, any claim | leave |
 //! | | without a leader: another cluster at most members' addresses, or its restored successor at one | refuse |
@@ -41,8 +41,8 @@
 //!   writes, the restored one, and the larger one.
 //! - **Proof of inclusion.** Changes of users, roles and leases take no revision. So a restore records a fingerprint of its
 //!   state, and a member of the source cluster reports its own once it has heard of that restore.
-//! - **An upstart** has begun at the address of a member of a takeover or a restore, without that data: its
-//!   volume was not mounted, or had an old copy (`rival_cluster`).
+//! - **A premature cluster** has started at the address of a member of a takeover or a restore, without that data: its
+//!   volume was not mounted, or had an old copy (`premature`).
 //! - **Forks of one cluster.** An introduction has the position and a digest of the last entry and the last
 //!   committed one, and the tip of the lineage (raft-node/STORAGE.md), which outlasts the log. Members whose
 //!   logs contradict each other accept no Raft message from each other, so neither log is overwritten.
@@ -65,9 +65,9 @@ pub(crate) mod comparison;
 mod empty;
 pub(crate) mod facts;
 mod member;
+mod premature;
 pub(crate) mod report;
 mod restored;
-mod rival_cluster;
 pub(crate) mod survivors;
 mod takeover;
 #[cfg(test)]

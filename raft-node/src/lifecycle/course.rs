@@ -32,7 +32,7 @@ impl Lifecycle {
             transit: state.identity.transit.as_ref(),
             rival: state.identity.rival.as_ref(),
             successor: state.identity.successor.as_ref(),
-            is_upstart: state.identity.is_upstart,
+            is_premature: state.identity.is_premature,
             members: &self.config.members,
             is_joining: self.config.joining,
             settings: &self.settings,
@@ -78,8 +78,8 @@ impl Lifecycle {
             state.decision = decision.clone();
         }
         self.runtime.trace(|| format!("decision: {decision:?}"));
-        let is_upstart = matches!(decision, Decision::Wait(Wait::Upstart { .. }));
-        let is_disputed = is_upstart || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
+        let is_premature = matches!(decision, Decision::Wait(Wait::Premature { .. }));
+        let is_disputed = is_premature || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
         self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
         if let Some(home) =
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
@@ -89,7 +89,7 @@ impl Lifecycle {
                 identity.rival = Some(home);
                 if successor.is_some() {
                     identity.successor = successor;
-                    identity.is_upstart = is_upstart;
+                    identity.is_premature = is_premature;
                 }
             });
         }
@@ -112,16 +112,16 @@ impl Lifecycle {
         self.is_withheld.load(Ordering::Relaxed) && is_final(&self.lock().decision)
     }
 
-    /// Returns whether the node holds clients back although it may have a quorum. See [`Wait::Upstart`].
-    pub(crate) fn is_rival_cluster(&self) -> bool {
+    /// Returns whether the node holds clients back although it may have a quorum. See [`Wait::Premature`].
+    pub(crate) fn is_premature(&self) -> bool {
         self.is_withheld.load(Ordering::Relaxed)
-            && matches!(self.lock().decision, Decision::Wait(Wait::Upstart { .. }))
+            && matches!(self.lock().decision, Decision::Wait(Wait::Premature { .. }))
     }
 
     /// Returns whether what the node has learned with `decision` is durable.
     pub(crate) fn has_recorded(&self, decision: &Decision) -> bool {
         match decision {
-            Decision::Wait(Wait::Upstart { .. }) => self.lock().identity.is_upstart,
+            Decision::Wait(Wait::Premature { .. }) => self.lock().identity.is_premature,
             Decision::Join(join) => self
                 .known_cluster_of(join)
                 .is_none_or(|known| self.lock().identity.known_cluster == Some(known)),
@@ -238,7 +238,7 @@ fn phase_of(wait: &Wait) -> Phase {
         | Wait::OtherState(_)
         | Wait::Disputed { .. }
         | Wait::Successor { .. }
-        | Wait::Upstart { .. } => Phase::Forming { missing: Vec::new() },
+        | Wait::Premature { .. } => Phase::Forming { missing: Vec::new() },
         Wait::Founder | Wait::Cluster | Wait::Home(_) => Phase::Joining,
     }
 }

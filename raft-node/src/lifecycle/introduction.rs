@@ -98,7 +98,7 @@ impl Lifecycle {
             key_count: Some(self.host.row_count() as u64),
             written_ms: self.host.written_ms(),
             has_writes: self.has_writes(identity),
-            serves: !has_departed && !self.is_rival_cluster() && self.hears_leader(),
+            serves: !has_departed && !self.is_premature() && self.hears_leader(),
         }
     }
 

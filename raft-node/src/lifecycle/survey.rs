@@ -140,7 +140,7 @@ impl Lifecycle {
             self.amend_identity(|identity| {
                 identity.rival = None;
                 identity.successor = None;
-                identity.is_upstart = false;
+                identity.is_premature = false;
             });
         }
     }

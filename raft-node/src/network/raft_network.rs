@@ -1,4 +1,4 @@
-//! Network interface for openraft: sends its requests to other members as calls.
+//! openraft's network: sends its requests to other members as calls.
 //!
 //! Every failure is reported to openraft as *unreachable*, and openraft then backs off. rpc-core has already
 //! repeated lost packets at that point. There are three clients per member, so that urgent messages do not

@@ -48,8 +48,8 @@ pub(crate) struct Identity {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) successor: Option<Home>,
     /// This cluster has begun without the data of `successor`, which may not have served yet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_upstart: bool,
+    #[serde(rename = "is_upstart", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_premature: bool,
     /// It counts only while the node has no cluster.
     #[serde(rename = "loss", default, skip_serializing_if = "Option::is_none")]
     pub(crate) known_cluster: Option<KnownCluster>,
@@ -153,7 +153,7 @@ impl Identity {
             transit: None,
             rival: None,
             successor: None,
-            is_upstart: false,
+            is_premature: false,
             known_cluster: None,
         }
     }
@@ -287,7 +287,7 @@ mod tests {
             transit: Some(Transit::Restored(Restore::default())),
             rival: None,
             successor: None,
-            is_upstart: false,
+            is_premature: false,
             known_cluster: None,
         }
     }

@@ -1,4 +1,4 @@
-//! Calls between peers: the heart of `rpc-core`.
+//! Calls between peers.
 //!
 //! [`rpc`] has a call from its options to its outcome, and a request from its arrival to its answer. [`peer`]
 //! connects both with a socket.

@@ -1,4 +1,4 @@
-//! Parts of `rpc-core` that stand on calls, and that no call needs.
+//! Parts of `rpc-core` that are built on calls, and are optional.
 
 // The code that the macro writes names the crate `rpc_core`, whose paths for calls are those of this crate.
 #[cfg(feature = "gossip")]

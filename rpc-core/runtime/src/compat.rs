@@ -1,4 +1,4 @@
-//! What only programs for earlier releases need: the monotonic clock and the wall clock, read together.
+//! Support for programs written against earlier releases: the monotonic clock and the wall clock, read together.
 
 #![expect(deprecated, reason = "the type is kept for programs that use it")]
 

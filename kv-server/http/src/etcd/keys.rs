@@ -1,4 +1,4 @@
-//! Ranges, puts, deletes, transactions, compactions and hashes. The node performs them; this room checks and converts.
+//! Ranges, puts, deletes, transactions, compactions and hashes. The node performs them; this module checks and converts.
 
 pub(super) mod answer;
 pub(super) mod compaction;

@@ -1,4 +1,4 @@
-//! Way from a connection of the port to the task that serves its request, and the wait for a node that is starting.
+//! Dispatches HTTP requests to the workers, and holds them while the node starts.
 
 use std::path::PathBuf;
 use std::sync::Arc;

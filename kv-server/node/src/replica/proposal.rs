@@ -8,9 +8,9 @@
 //!
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
-//! | `WriteOp` | `kv-client/protocol/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the name of the write |
+//! | `WriteOp` | `kv-client/protocol/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the id of the write |
 //! | `KeyCommand` | `kv-server/node/src/machine/command/key_command.rs` | stored | the change as the state machine knows it, with its user before it |
-//! | `ClientCommand` | `raft-node/src/state/client_command.rs` | sent to the leader | these bytes with the name of the write, still without the leader's time |
+//! | `ClientCommand` | `raft-node/src/state/client_command.rs` | sent to the leader | these bytes with the id of the write, still without the leader's time |
 //! | `Command` | `raft-node/type-config/src/command.rs` | stored | the content of the log entry |
 //! | `Proposal` | `raft-node/type-config/src/lib.rs` | given to openraft | its encoded bytes, which all nodes pass on as they are |
 //!
@@ -58,7 +58,7 @@ const _: () = assert!(kv_client_protocol::api::SEQUENCE_WINDOW <= raft_node::com
 // can set it, which `Node::write_alone` lets pass.
 const _: () = assert!(ENTRY_OVERHEAD_MAX - KEY_SIZE_MAX - COMMAND_OVERHEAD > 16 << 10);
 
-/// Name of a write, as each of its attempts carries it.
+/// Id of a write, as each of its attempts carries it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteId {
     pub(crate) cluster: u128,

@@ -1,4 +1,4 @@
-//! The service that takes every new method. Each one only calls the room that does its work.
+//! The service that takes every new method. Each one only calls the module that does its work.
 
 use kv_client_protocol::api::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberFaults,

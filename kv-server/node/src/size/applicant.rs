@@ -1,5 +1,5 @@
-//! Task of every node in a cluster with a size: whenever the node is not sure to be a voter, it asks the leader for
-//! its place.
+//! Task of every node in a cluster with a size: whenever the node is not sure to be a voter, it asks the leader to
+//! add it.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -87,7 +87,7 @@ fn for_wait(startup: &StartupConfig, server: &Server, wait: &Wait) -> Option<Adv
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
         Wait::Heirs(absent) => Advice::StartHeirs(absent.clone()),
         Wait::Successor { address, .. } => Advice::Revive(address.clone()),
-        Wait::Upstart { address, .. } => Advice::MountData(address.clone()),
+        Wait::Premature { address, .. } => Advice::MountData(address.clone()),
         Wait::OtherState(_) => Advice::SetAside,
         Wait::Home(home) => for_silence(server, home.addresses.clone()),
         Wait::Disputed { address, .. } => {

@@ -1,5 +1,5 @@
 //! Rebuild of a member that cannot repair its data, with `replace_lost`: it sets the data aside, and starts empty. From then
-//! on it is a member that has lost its data, and `rejoin` or `size::applicant` gets it its place.
+//! on it is a member that has lost its data, and `rejoin` or `size::applicant` re-adds it.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Gets an empty node its place without an operator: with `replace_lost` or `--rebuild`, and after a folder has given
-//! way to another history. A node with a size asks the leader instead (`size::applicant`).
+//! Re-adds a node that lost its data, without an operator: with `replace_lost` or `--rebuild`, and after it has set a
+//! diverged directory aside. A node with a size asks the leader instead (`size::applicant`).
 //!
 //! A vote or an acknowledged entry may be lost with the data, so the node never returns under its old id.
 

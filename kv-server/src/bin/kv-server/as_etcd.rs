@@ -3,7 +3,7 @@
 //! `table` says what each flag means here. `given` and `yaml` read the flags from their sources, and `plan` turns
 //! them into the typed settings of `kv-server run`, with the help of `clients`, `peers`, `protection` and `tuning`.
 //!
-//! This room only translates: the node decides what happens to the data.
+//! This module only translates: the node decides what happens to the data.
 
 mod clients;
 mod given;

@@ -9,7 +9,7 @@
 //! `settings` collects the texts, and `typed` parses each of them once into [`NodeSettings`]. etcd's flags supply
 //! typed values to the same struct. [`RunConfig::new`] validates it, whatever its sources were.
 //!
-//! This room opens neither a port nor the data.
+//! This module opens neither a port nor the data.
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;

@@ -48,7 +48,7 @@ pub(crate) struct Facts<'a> {
     /// Cluster that has taken the place of this node's.
     pub(crate) successor: Option<&'a Home>,
     /// This node's cluster has begun without the data of `successor`.
-    pub(crate) is_upstart: bool,
+    pub(crate) is_premature: bool,
     /// Members in the settings, including this node.
     pub(crate) members: &'a [(u64, String)],
     pub(crate) is_joining: bool,

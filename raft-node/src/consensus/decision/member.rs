@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::facts::Facts;
+use super::premature::is_premature;
 use super::report::Report;
-use super::rival_cluster::is_rival_cluster;
 use super::verdict::{Decision, Refusal, Wait};
 use crate::plant;
 use crate::storage::history::Relation;
@@ -19,19 +19,19 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
     // A member that has fallen silent still has its data.
     let overlooked = facts
         .heard()
-        .filter(|peer| is_rival_cluster(own, peer))
+        .filter(|peer| is_premature(own, peer))
         .max_by_key(|peer| (peer.info.serves, peer.place()));
     if let Some(peer) = overlooked {
         if peer.info.serves && facts.is_fresh(peer) {
             return leave_for(facts, cluster, peer, own.info.has_writes);
         }
         let address = peer.place().to_owned();
-        return Decision::Wait(Wait::Upstart { address, cluster: peer.cluster.unwrap_or_default() });
+        return Decision::Wait(Wait::Premature { address, cluster: peer.cluster.unwrap_or_default() });
     }
 
     // Any other restored node that has not served is no cluster yet: it is the one to give way.
     let is_foreign = |peer: &&Report| peer.cluster.is_some_and(|it| it != cluster) && !peer.info.is_restoring;
-    let foreign = || facts.peers().filter(is_foreign).filter(|peer| !is_rival_cluster(peer, own));
+    let foreign = || facts.peers().filter(is_foreign).filter(|peer| !is_premature(peer, own));
     if let Some(decision) = foreign().find_map(|peer| beside_foreigner(facts, cluster, peer)) {
         return decision;
     }
@@ -53,7 +53,7 @@ pub(super) fn decide(facts: &Facts<'_>, cluster: u128) -> Decision {
 
 /// Returns the cluster that takes the place of this node's, if `decision` holds the node back because of one.
 pub(crate) fn successor(facts: &Facts<'_>, decision: &Decision) -> Option<Home> {
-    if let Decision::Wait(Wait::Upstart { cluster, .. }) = decision {
+    if let Decision::Wait(Wait::Premature { cluster, .. }) = decision {
         return facts.home_in(*cluster);
     }
 
@@ -78,9 +78,9 @@ fn after_succession(facts: &Facts<'_>, successor: &Home) -> Option<Decision> {
     if facts.waited < SUCCESSOR_PATIENCE {
         return Some(Decision::Wait(Wait::Listening));
     }
-    if facts.is_upstart {
+    if facts.is_premature {
         // A takeover needs this node's answer before it can serve.
-        return Some(Decision::Wait(Wait::Upstart { address, cluster: successor.cluster }));
+        return Some(Decision::Wait(Wait::Premature { address, cluster: successor.cluster }));
     }
     if facts.peer_at(&address).is_some_and(|peer| peer.cluster.is_none()) {
         return Some(Decision::Refuse(Refusal::SuccessorEmpty(address)));

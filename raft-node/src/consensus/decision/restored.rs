@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::facts::Facts;
 use super::report::Report;
 use super::verdict::{Absent, Decision, Obstacle, OtherState, Refusal, Wait};
-use super::{rival_cluster, takeover};
+use super::{premature, takeover};
 use crate::plant;
 use crate::storage::identity::{Departure, Restore};
 
@@ -26,7 +26,7 @@ pub(super) fn decide(facts: &Facts<'_>, restore: &Restore) -> Decision {
     let expects_answers =
         facts.waited < PATIENCE && listed.any(|(_, address)| facts.peer_at(address).is_none());
 
-    let rivals = members.iter().filter(|peer| !rival_cluster::is_outlasted(peer, own));
+    let rivals = members.iter().filter(|peer| !premature::is_outlasted(peer, own));
     let with_quorum = rivals.filter(|peer| facts.serves(peer) || facts.has_quorum(peer));
     if let Some(peer) = with_quorum.max_by_key(|peer| peer.info.serves) {
         return match give_way(facts, peer) {
@@ -128,7 +128,7 @@ fn absent(facts: &Facts<'_>, restore: &Restore) -> Vec<Absent> {
             .find(|peer| peer.place() == address || peer.number == *number && facts.concerns(peer));
         let obstacle = match peer {
             None if goes_first || restore.is_contested => Obstacle::Silent,
-            Some(peer) if rival_cluster::counts_as_empty(peer, own) => continue,
+            Some(peer) if premature::counts_as_empty(peer, own) => continue,
             Some(peer @ Report { cluster: Some(cluster), .. })
                 if !peer.info.is_restoring && (restore.is_contested || peer.source() == own.source()) =>
             {

@@ -9,8 +9,8 @@
 //! knows of its removal.
 
 use super::facts::Facts;
+use super::premature;
 use super::report::Report;
-use super::rival_cluster;
 use super::verdict::{Absent, Obstacle, Wait};
 use crate::storage::ancestry::Predecessor;
 use crate::storage::history::Relation;
@@ -63,7 +63,7 @@ pub(super) fn obstacle(facts: &Facts<'_>, own: &Predecessor, gives_up_absent: bo
             |obstacle| Absent { number: listed.map_or(0, |it| it.0), address: address.to_owned(), obstacle };
         match importer.map(|(peer, _)| *peer).or_else(|| facts.peer_at(address)) {
             Some(peer @ Report { cluster: Some(cluster), .. })
-                if !rival_cluster::counts_as_empty(peer, &facts.own) =>
+                if !premature::counts_as_empty(peer, &facts.own) =>
             {
                 absent.push(missing(Obstacle::Data(*cluster)));
             }

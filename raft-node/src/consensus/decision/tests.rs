@@ -110,7 +110,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
         transit: Some(&restored).filter(|_| own.info.is_restoring),
         rival: None,
         successor: None,
-        is_upstart: false,
+        is_premature: false,
         members: &members,
         is_joining: false,
         settings: &StartupSettings {
@@ -460,7 +460,7 @@ fn a_member_of_etcd_that_knows_only_itself_gives_way_to_a_newer_one() {
 
     let [early, newest, third] = importers;
     let nodes = [early.growing(), newest, third];
-    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Upstart { .. })));
+    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Premature { .. })));
     assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
 
     let forced = importer(1, 2, 10, ALL).growing();
@@ -479,7 +479,7 @@ fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
     for revision in [1, 5] {
         let nodes = [founded_alone(revision), importer(2, 3, 80, ALL), importer(3, 3, 70, ALL)];
         let later = Report { heard: Instant::default() + Duration::from_secs(60), ..nodes[0].clone() };
-        assert!(matches!(decision(&later, &nodes), Decision::Wait(Wait::Upstart { .. })));
+        assert!(matches!(decision(&later, &nodes), Decision::Wait(Wait::Premature { .. })));
         assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
         assert_eq!(decision(&nodes[2], &nodes), Decision::Wait(Wait::Founder));
 
@@ -489,12 +489,12 @@ fn a_first_member_without_its_volume_stops_and_the_members_with_data_go_on() {
     }
 
     let nodes = [founded_alone(1), just_restored(2, 5)];
-    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Upstart { .. })));
+    assert!(matches!(decision(&nodes[0], &nodes), Decision::Wait(Wait::Premature { .. })));
     assert_eq!(decision(&nodes[1], &nodes), Decision::Resume);
 }
 
 #[test]
-fn a_restarted_upstart_waits_until_the_data_is_given_up() {
+fn a_restarted_premature_cluster_waits_until_the_data_is_given_up() {
     let own = founded_alone(5);
     let mut learned = None;
     decision_with(&own, &[importer(2, 3, 80, ALL)], |facts| learned = successor(facts, &decide(facts)));
@@ -505,7 +505,7 @@ fn a_restarted_upstart_waits_until_the_data_is_given_up() {
             let restarted = Facts {
                 own: own.clone(),
                 successor: learned.as_ref(),
-                is_upstart: true,
+                is_premature: true,
                 raft: None,
                 ..*facts
             };

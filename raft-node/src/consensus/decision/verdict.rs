@@ -26,7 +26,7 @@ impl Decision {
     /// Returns the other cluster that keeps a folder from serving.
     pub(crate) fn rival(&self) -> Option<u128> {
         match self {
-            Self::Wait(Wait::Disputed { cluster, .. } | Wait::Upstart { cluster, .. })
+            Self::Wait(Wait::Disputed { cluster, .. } | Wait::Premature { cluster, .. })
             | Self::Refuse(Refusal::Superseded { cluster, .. } | Refusal::Foreign { other: cluster, .. }) => {
                 Some(*cluster)
             }
@@ -95,7 +95,7 @@ pub enum Wait {
         cluster: u128,
     },
     /// The node has begun a cluster without the data that another member has imported or restored. Raft keeps running.
-    Upstart {
+    Premature {
         /// Address of that member.
         address: String,
         /// Its cluster.
@@ -207,7 +207,7 @@ impl fmt::Display for Wait {
                 "the data of etcd is not served: {address} already continues the same etcd as cluster {cluster:032x}, \
                  which has no quorum"
             ),
-            Self::Upstart { address, .. } => write!(
+            Self::Premature { address, .. } => write!(
                 f,
                 "this node does not serve: it has begun a cluster without the data that the member at {address} has"
             ),

@@ -1,4 +1,4 @@
-//! Interface of the host to openraft.
+//! openraft's state machine: applies committed entries, and builds and installs snapshots.
 
 use std::collections::VecDeque;
 use std::fmt;

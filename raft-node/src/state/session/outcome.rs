@@ -1,4 +1,8 @@
 //! The outcome of a write: it is recorded once, and every retry gets that record.
+//!
+//! A write is identified by its session and its sequence number. Retries can put it into the log several times, but only the first
+//! entry is applied. The *floor* of a session is the lowest sequence number whose answer the client still needs. Records below it
+//! are removed, and writes below it are refused.
 
 use raft_types::Numbering;
 
@@ -21,15 +25,19 @@ impl Sessions {
         let Some(found) = self.touch(session, floor, time_ms) else {
             return Admission::Answer(Reply::SessionExpired);
         };
+
+        // A retry, or a write that was rolled back.
         if let Some(reply) = found.known(sequence)
             && !plant::APPLIED_TWICE.is_planted()
         {
             return Admission::Answer(reply);
         }
+
         let numbering = Numbering::of(session);
         if found.rival(numbering, sequence).is_some() {
             return Admission::Answer(Reply::Stale);
         }
+        // This bounds the records of a session.
         if numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW {
             return Admission::Answer(Reply::RecordsFull);
         }
@@ -64,6 +72,7 @@ impl Sessions {
     pub(crate) fn settle(&mut self, session: u64, sequence: u64, record: Record) {
         let Some(found) = self.table.get_mut(&session) else { return };
         debug_assert!(self.changed.contains(&session), "no save comes between admission and outcome");
+        debug_assert!(sequence >= found.floor, "a record below the floor would never be removed");
         let hash = record_hash(&record, session, sequence);
         self.hash = self.hash.wrapping_add(hash);
         match found.records.insert(sequence, Box::new(HashedRecord { record, hash, is_saved: false })) {
@@ -77,8 +86,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// Returns the reply to a sequence that is already known, without deciding anything. If there is none,
-    /// the sequence is at or above the floor.
+    /// Returns the reply to a write that has a record or is below the floor.
     pub(super) fn known(&self, sequence: u64) -> Option<Reply> {
         if sequence < self.floor {
             return Some(Reply::Stale);

@@ -1,4 +1,15 @@
 //! Rollback of a write whose outcome is unknown.
+//!
+//! Nothing is undone, because only committed entries change the keys. The danger is that the write is committed *later*: a
+//! copy may still be in a packet, or in the log of a node that is cut off. So a *resolve* goes through the log too, and
+//! whichever of the two is applied first decides:
+//!
+//! - **The write is first.** It has left a record, and the resolve returns that.
+//! - **The resolve is first.** It leaves a *tombstone* in the place of that record. Any later copy of the write finds the
+//!   tombstone, and is not applied ([`super::outcome`]).
+//!
+//! The tombstone is removed when the floor of the session passes it, or with the session. A write below the floor or without a
+//! session is refused, so the rollback is final.
 
 use bytes::Bytes;
 use raft_types::Numbering;
@@ -8,7 +19,7 @@ use crate::command::{RESOLVES_AHEAD_MAX, Record, Reply, SEQUENCE_WINDOW, Verdict
 use crate::plant;
 
 impl Sessions {
-    /// Returns the outcome of a write. If it has none, it is rolled back permanently.
+    /// Returns the outcome of a write. If it has none, it is rolled back permanently. `revision` is the store's present one.
     pub(crate) fn resolve(
         &mut self,
         session: u64,
@@ -22,6 +33,7 @@ impl Sessions {
             return reply;
         }
 
+        // A copy of the client has used this number for another write, whose record already keeps this one from being applied.
         let numbering = Numbering::of(session);
         if let Some(rival) = found.rival(numbering, sequence) {
             // A resolve with a floor is the last attempt of a write. Its client must leave the session: after a settled
@@ -33,15 +45,18 @@ impl Sessions {
             return Reply::Settled(Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() });
         }
 
+        // Anyone with a token can resolve, so the tombstones beyond the session's window have a limit.
         let is_ahead = |sequence: u64| numbering.distance(found.floor, sequence) >= SEQUENCE_WINDOW;
         if is_ahead(sequence)
             && found.records.keys().filter(|it| is_ahead(**it)).count() >= RESOLVES_AHEAD_MAX
         {
             return Reply::RecordsFull;
         }
+
         let tombstone = Record { verdict: Verdict::RolledBack, revision, detail: Bytes::new() };
         if !plant::RESOLVE_WITHOUT_TOMBSTONE.is_planted() {
             self.settle(session, sequence, tombstone.clone());
+            debug_assert!(!self.is_new(session, sequence, 0), "a rolled-back write is never applied");
         }
         Reply::Settled(tombstone)
     }

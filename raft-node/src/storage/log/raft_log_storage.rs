@@ -147,9 +147,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             log.check();
         }
+        // The callback runs after the next sync. Only then does openraft count this node towards a majority.
         self.submit(Work::Appended(callback)).await
     }
 
+    /// Removes entries that a new leader does not have. They were never committed, so the state is not affected.
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> io::Result<()> {
         let mut log = self.log();
         let keep = last.map_or(0, |last| last.index + 1) + u64::from(plant::TRUNCATE_SHORT.is_planted());

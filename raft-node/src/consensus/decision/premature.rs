@@ -1,4 +1,4 @@
-//! Clusters that have begun in the place of a member of a takeover or a restore, without its data.
+//! Premature clusters: they have started at the address of a member of a takeover or a restore, without its data.
 //!
 //! The first member of a cluster that has grown lists only itself. If its volume is not mounted, or has an old copy, it
 //! serves that before it hears of the others. Both sides use these functions, so they agree on which one stops.
@@ -8,7 +8,7 @@ use crate::storage::ancestry::Predecessor;
 use crate::storage::history::Relation;
 
 /// Returns whether `node` must not serve beside `restored`, which still gathers its members.
-pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
+pub(super) fn is_premature(node: &Report, restored: &Report) -> bool {
     let is_gathering = restored.info.is_restoring || restored.info.is_growing;
     if !is_gathering
         || node.info.is_restoring
@@ -32,16 +32,16 @@ pub(super) fn is_rival_cluster(node: &Report, restored: &Report) -> bool {
     is_minor && is_at_voter(node, importer) && (node.began_empty() || has_overlooked(node, restored))
 }
 
-/// Returns whether `restored` goes on as if `node` had an empty folder. Beside an upstart with more revisions than it has
+/// Returns whether `restored` goes on as if `node` had an empty folder. Beside a premature cluster with more revisions than it has
 /// itself, both wait for an operator.
 pub(super) fn counts_as_empty(node: &Report, restored: &Report) -> bool {
-    is_rival_cluster(node, restored) && (restored.compare(node).has_all() || is_emptier(node, restored))
+    is_premature(node, restored) && (restored.compare(node).has_all() || is_emptier(node, restored))
 }
 
 /// Returns whether `restored` keeps running beside `node`, although the cluster of that node has a quorum.
 pub(super) fn is_outlasted(node: &Report, restored: &Report) -> bool {
     let is_awaited = restored.predecessor().is_some_and(|importer| is_at_voter(node, importer));
-    is_rival_cluster(node, restored) || is_awaited && is_emptier(node, restored)
+    is_premature(node, restored) || is_awaited && is_emptier(node, restored)
 }
 
 /// Breaks the tie between diverged states. It gives up no write: only an operator sets the data of `node` aside.
