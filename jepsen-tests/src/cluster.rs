@@ -14,10 +14,10 @@ pub mod sim;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures_util::future::join_all;
 use kv_client::api::{KvClient, Role, Status};
@@ -143,16 +143,9 @@ impl Hits {
 }
 
 /// Failure of the harness, not of the store: the run proves nothing.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct ClusterError(pub String);
-
-impl fmt::Display for ClusterError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ClusterError {}
 
 /// Time limit for the status request to a node.
 const STATUS_PATIENCE: Duration = Duration::from_millis(500);

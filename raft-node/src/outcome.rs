@@ -168,27 +168,18 @@ pub enum Age {
 }
 
 /// Reason why a read was not served. It can be repeated.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// No quorum confirmed the leader.
+    #[error("{0}")]
     Refused(NodeRefusal),
     /// The deadline passed before this node had applied the required index.
+    #[error("deadline passed before the read could be served")]
     Deadline,
     /// The disk failed.
+    #[error("disk: {0}")]
     Disk(io::Error),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::Deadline => f.write_str("deadline passed before the read could be served"),
-            Self::Disk(error) => write!(f, "disk: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
 
 /// Reason why a change was not made. The change can be repeated.
 pub type ChangeError = raft_types::ChangeError<NodeRefusal, usize>;

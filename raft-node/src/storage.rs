@@ -154,7 +154,7 @@ pub(crate) fn damaged(error: IdentityError) -> StartError {
 }
 
 /// Error of starting a node.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The configuration is inconsistent.
     Config(String),
@@ -194,5 +194,3 @@ impl fmt::Display for StartError {
         }
     }
 }
-
-impl std::error::Error for StartError {}

@@ -1,6 +1,5 @@
 //! Line reader with a limit on the length, and the error that names the line.
 
-use std::fmt;
 use std::io::{self, BufRead, Read};
 
 /// Maximum length of a line, in bytes: room for two values of 2 MiB with every byte escaped. A longer line is
@@ -11,9 +10,10 @@ pub const LINE_BYTES_MAX: u64 = 32 << 20;
 pub const OPERATIONS_MAX: usize = 20_000_000;
 
 /// Reason why a history cannot be judged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The file could not be read.
+    #[error("line {line} cannot be read: {source}")]
     Io {
         /// Number of the line being read, from 1.
         line: u64,
@@ -21,6 +21,7 @@ pub enum ReadError {
         source: io::Error,
     },
     /// A line does not follow the format.
+    #[error("line {line}: {what}")]
     Line {
         /// Number of the line, from 1.
         line: u64,
@@ -28,31 +29,13 @@ pub enum ReadError {
         what: String,
     },
     /// The file contains no operation.
+    #[error("there is no operation in it")]
     Empty,
 }
 
 impl ReadError {
     pub(super) fn line(line: u64, what: impl Into<String>) -> Self {
         Self::Line { line, what: what.into() }
-    }
-}
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io { line, source } => write!(f, "line {line} cannot be read: {source}"),
-            Self::Line { line, what } => write!(f, "line {line}: {what}"),
-            Self::Empty => f.write_str("there is no operation in it"),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Io { source, .. } => Some(source),
-            Self::Line { .. } | Self::Empty => None,
-        }
     }
 }
 

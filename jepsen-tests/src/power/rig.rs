@@ -78,16 +78,9 @@ pub struct CutResults {
 }
 
 /// Failure of the test setup. It says nothing about the storage.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct RigError(pub(super) String);
-
-impl fmt::Display for RigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for RigError {}
 
 /// Returns a function that adds `what` to an error of the operating system.
 pub(super) fn broken(what: impl fmt::Display) -> impl FnOnce(io::Error) -> RigError {

@@ -67,19 +67,12 @@ impl fmt::Display for Endpoint {
 }
 
 /// Error for a text that is not an endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("bad address `{text}`: {why}")]
 pub struct BadEndpoint {
     text: String,
     why: &'static str,
 }
-
-impl fmt::Display for BadEndpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "bad address `{}`: {}", self.text, self.why)
-    }
-}
-
-impl std::error::Error for BadEndpoint {}
 
 /// Resolver that always fails, for clients that use only IP addresses.
 #[derive(Clone, Copy, Debug, Default)]

@@ -7,7 +7,6 @@ pub(crate) mod environment;
 pub(crate) mod key_source;
 pub(crate) mod user_key;
 
-use std::fmt;
 use std::future::IntoFuture;
 use std::io;
 use std::path::PathBuf;
@@ -140,37 +139,28 @@ impl IntoFuture for Connect {
 }
 
 /// Reason why [`Client::connect`] failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// The list of endpoints is empty.
+    #[error("no endpoints given")]
     NoEndpoint,
     /// An endpoint is not of the form `host:port`.
+    #[error("{0}")]
     Endpoint(BadEndpoint),
     /// The key file cannot be used.
+    #[error("{0}")]
     KeyFile(KeyFileError),
     /// There is no tokio runtime here.
+    #[error("no tokio runtime: call it within `#[tokio::main]`")]
     NoRuntime,
     /// No UDP socket could be opened.
+    #[error("no UDP socket: {0}")]
     Socket(io::Error),
     /// No node answered in time.
+    #[error("not connected: {0}")]
     Unreachable(Refusal),
     /// A variable or the settings file of [`Client::from_env`] cannot be used.
+    #[error("{0}")]
     Settings(SettingsError),
 }
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoEndpoint => f.write_str("no endpoints given"),
-            Self::Endpoint(error) => error.fmt(f),
-            Self::KeyFile(error) => error.fmt(f),
-            Self::Settings(error) => error.fmt(f),
-            Self::NoRuntime => f.write_str("no tokio runtime: call it within `#[tokio::main]`"),
-            Self::Socket(error) => write!(f, "no UDP socket: {error}"),
-            Self::Unreachable(refusal) => write!(f, "not connected: {refusal}"),
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {}

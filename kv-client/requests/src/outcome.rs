@@ -55,11 +55,13 @@ impl Outcome {
 }
 
 /// Error for a write that is not known to be committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// The write has no effect and never will. It may be repeated as a new write.
+    #[error("not committed: {0}")]
     NotCommitted(Reason),
     /// The write may have taken effect, or may still do so: [`crate::Client::resolve`] settles it.
+    #[error("outcome unknown until it is resolved with token {0}")]
     Unknown(Token),
 }
 
@@ -80,17 +82,6 @@ impl WriteError {
         }
     }
 }
-
-impl fmt::Display for WriteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotCommitted(reason) => write!(f, "not committed: {reason}"),
-            Self::Unknown(token) => write!(f, "outcome unknown until it is resolved with token {token}"),
-        }
-    }
-}
-
-impl std::error::Error for WriteError {}
 
 impl From<Refusal> for WriteError {
     fn from(refusal: Refusal) -> Self {
@@ -193,11 +184,13 @@ impl fmt::Display for Reason {
 }
 
 /// Reason why a request has no effect, or was not served.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A node refused it, or it exceeds a limit that the client checks.
+    #[error("{0}")]
     Node(KvError),
     /// No node was reachable, or none answered in time.
+    #[error("{detail}")]
     Unreachable {
         /// Nodes that were tried, and the last error.
         detail: String,
@@ -273,17 +266,6 @@ impl From<KvError> for Refusal {
         Self::Node(error)
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node(error) => error.fmt(f),
-            Self::Unreachable { detail } => f.write_str(detail),
-        }
-    }
-}
-
-impl std::error::Error for Refusal {}
 
 #[cfg(test)]
 mod tests {

@@ -89,32 +89,21 @@ impl FromStr for Token {
 }
 
 /// Reason why a text is not a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The text does not start with `kv1-`.
+    #[error("a token begins with `{PREFIX}`")]
     Prefix,
     /// The text after the prefix has this number of characters instead of 71.
+    #[error("a token has {LENGTH} characters after `{PREFIX}`, this one has {0}")]
     Length(usize),
     /// The text contains this invalid character.
+    #[error("a token holds no `{0}`")]
     Character(char),
     /// The checksum is wrong: a character was probably mistyped.
+    #[error("the token's checksum does not match: a character is wrong")]
     Checksum,
 }
-
-impl fmt::Display for TokenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Prefix => write!(f, "a token begins with `{PREFIX}`"),
-            Self::Length(length) => {
-                write!(f, "a token has {LENGTH} characters after `{PREFIX}`, this one has {length}")
-            }
-            Self::Character(character) => write!(f, "a token holds no `{character}`"),
-            Self::Checksum => f.write_str("the token's checksum does not match: a character is wrong"),
-        }
-    }
-}
-
-impl std::error::Error for TokenError {}
 
 const PREFIX: &str = "kv1-";
 const ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";

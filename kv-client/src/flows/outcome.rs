@@ -1,7 +1,5 @@
 //! Outcomes of flows and of attempts.
 
-use std::fmt;
-
 use rpc_core::rpc::{CallError, Never};
 
 use super::state::record::Stuck;
@@ -21,21 +19,26 @@ pub enum FlowOutcome<T, E> {
 
 /// Error for a flow that was not started, or whose outcome cannot be read. It says nothing of other flows,
 /// and a flow that exists continues.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FlowError {
     /// The id breaks a rule, which is named.
+    #[error("bad id of a flow: {0}")]
     Id(String),
     /// The name of the kind breaks a rule, which is named.
+    #[error("bad name of a kind: {0}")]
     Kind(String),
     /// The input cannot be saved, for this reason.
+    #[error("the input of the flow cannot be saved: {0}")]
     Input(String),
     /// The flow exists, and was started with another input.
+    #[error("flow `{id}` exists already, with another input")]
     OtherInput {
         /// Id.
         id: String,
     },
     /// A flow of another kind has this id.
+    #[error("flow `{id}` exists already, with the kind `{kind}`")]
     OtherKind {
         /// Id.
         id: String,
@@ -43,6 +46,7 @@ pub enum FlowError {
         kind: String,
     },
     /// The saved outcome does not fit the types of this program.
+    #[error("the saved outcome of flow `{id}` does not fit its type: {reason}")]
     Outcome {
         /// Id.
         id: String,
@@ -50,26 +54,9 @@ pub enum FlowError {
         reason: String,
     },
     /// The store refuses the flow permanently.
+    #[error("{0}")]
     Store(Refusal),
 }
-
-impl fmt::Display for FlowError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Id(reason) => write!(f, "bad id of a flow: {reason}"),
-            Self::Kind(reason) => write!(f, "bad name of a kind: {reason}"),
-            Self::OtherInput { id } => write!(f, "flow `{id}` exists already, with another input"),
-            Self::Input(reason) => write!(f, "the input of the flow cannot be saved: {reason}"),
-            Self::OtherKind { id, kind } => write!(f, "flow `{id}` exists already, with the kind `{kind}`"),
-            Self::Outcome { id, reason } => {
-                write!(f, "the saved outcome of flow `{id}` does not fit its type: {reason}")
-            }
-            Self::Store(refusal) => refusal.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for FlowError {}
 
 /// Error of one attempt of a step, of a compensation, or of an effect.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! Times at which flows start. This module knows neither the store nor a clock.
 
 use std::collections::VecDeque;
-use std::error::Error;
 use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -51,16 +50,9 @@ struct Calendar {
 }
 
 /// Reason why a line is not a schedule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct BadSchedule(String);
-
-impl fmt::Display for BadSchedule {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl Error for BadSchedule {}
 
 impl Schedule {
     /// Creates a schedule with the same time between all starts, in whole seconds. They are counted from the

@@ -1,14 +1,15 @@
 //! Errors of reading backups.
 
-use std::fmt;
 use std::io;
 
 /// Reason why a backup cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The target failed. Another attempt may succeed.
+    #[error("{0}")]
     Target(io::Error),
     /// The target answers, but not with this object. That may pass, or be a bad sector or an archived object.
+    #[error("{object} cannot be read: {error}")]
     Unreadable {
         /// Name of the object.
         object: String,
@@ -16,6 +17,7 @@ pub enum Error {
         error: io::Error,
     },
     /// An object is missing, or does not hold what was uploaded.
+    #[error("{object} {reason}")]
     Damaged {
         /// Name of the object.
         object: String,
@@ -23,6 +25,7 @@ pub enum Error {
         reason: String,
     },
     /// The backups do not have the requested state in a format that this version reads. The text says why.
+    #[error("{0}")]
     Unreachable(String),
 }
 
@@ -39,19 +42,6 @@ impl Error {
         ))
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Target(error) => error.fmt(f),
-            Self::Unreadable { object, error } => write!(f, "{object} cannot be read: {error}"),
-            Self::Damaged { object, reason } => write!(f, "{object} {reason}"),
-            Self::Unreachable(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 impl From<io::Error> for Error {
     fn from(error: io::Error) -> Self {

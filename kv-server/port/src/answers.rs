@@ -226,27 +226,18 @@ impl Drop for Reservation {
 }
 
 /// Error of an answer that must be in memory as a whole, and is larger than all memory for answers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the answer needs {} MiB at once, and this node has {} MiB for answers: ask for less, or start it with \
+     more --memory",
+    self.size.div_ceil(1 << 20), self.size_max >> 20
+)]
 pub struct TooLarge {
     /// Size of the answer in bytes.
     pub size: usize,
     /// Size of the largest room in bytes.
     pub size_max: usize,
 }
-
-impl fmt::Display for TooLarge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the answer needs {} MiB at once, and this node has {} MiB for answers: ask for less, or start it with \
-             more --memory",
-            self.size.div_ceil(1 << 20),
-            self.size_max >> 20
-        )
-    }
-}
-
-impl std::error::Error for TooLarge {}
 
 /// Place in the queue, which is left when this is dropped.
 struct QueueGuard<'a> {

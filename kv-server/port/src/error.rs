@@ -8,7 +8,7 @@ use kv_client_requests::{Refusal, Token, TokenError};
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
 ///
 /// The UDP protocol has only [`KvError::Denied`] and a sentence for most of these reasons.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The client may not make the request, or the request names a user or a role in the wrong way.
     Auth {
@@ -128,8 +128,6 @@ impl fmt::Display for Error {
         Refusal::from(self.clone()).fmt(f)
     }
 }
-
-impl std::error::Error for Error {}
 
 /// Reason why a write has no answer from the state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

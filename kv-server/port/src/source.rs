@@ -1,7 +1,6 @@
 //! Interface between a cluster that follows and its source. The HTTP crate implements it for etcd, and the node for
 //! another cluster of this store.
 
-use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -152,15 +151,19 @@ pub enum Access {
 }
 
 /// Reason why a source has not answered. The texts are sentences for operators.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum SourceError {
     /// The revision has left its history.
+    #[error("the source has compacted the revision")]
     Compacted,
     /// The endpoint belongs to the cluster with this id, which is not [`Pair::source`].
+    #[error("the addresses of the source now belong to another cluster, {0:x}")]
     OtherCluster(u128),
     /// It refuses the request, for example because of a wrong password.
+    #[error("{0}")]
     Refused(String),
     /// It cannot be reached, or has no quorum.
+    #[error("{0}")]
     Unavailable(String),
 }
 
@@ -175,20 +178,6 @@ impl SourceError {
         }
     }
 }
-
-impl fmt::Display for SourceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Compacted => f.write_str("the source has compacted the revision"),
-            Self::OtherCluster(id) => {
-                write!(f, "the addresses of the source now belong to another cluster, {id:x}")
-            }
-            Self::Refused(text) | Self::Unavailable(text) => f.write_str(text),
-        }
-    }
-}
-
-impl std::error::Error for SourceError {}
 
 /// Ids of a follower and its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,6 @@
 
 use std::cmp::Reverse;
 use std::error::Error;
-use std::fmt;
 use std::io::{self, ErrorKind};
 
 use hyper::StatusCode;
@@ -23,19 +22,12 @@ const TOKEN_LENGTH_MIN: usize = 32;
 const REDACTED: &str = "***";
 
 /// Error whose text is ready for the operator. It passes through `object_store` as the source of its errors.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
 pub(crate) struct Sentence {
     pub(crate) kind: ErrorKind,
     pub(crate) text: String,
 }
-
-impl fmt::Display for Sentence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl Error for Sentence {}
 
 /// Returns an error about the settings.
 pub(crate) fn invalid(text: impl Into<String>) -> io::Error {

@@ -1,15 +1,16 @@
 //! Causes for which a certificate is refused.
 
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
-use std::{fmt, io};
 
 use tokio_rustls::rustls::{self, CertificateError, OtherError};
 
 /// Cause for which a certificate is refused. An *issuer* is any certificate above it, including the listed one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "`Refusal::text` describes each variant")]
+#[error("{}", self.text())]
 pub enum Refusal {
     Missing,
     Malformed,
@@ -89,14 +90,6 @@ impl Refusal {
         }
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl Error for Refusal {}
 
 impl From<der::Error> for Refusal {
     fn from(_: der::Error) -> Self {

@@ -78,7 +78,7 @@ pub(crate) struct Envelope<T> {
 }
 
 /// Reasons for refusing a message, which then had no effect.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Denied {
     /// The receiver uses another version.
     #[serde(rename = "v")]
@@ -123,8 +123,6 @@ impl fmt::Display for Denied {
         }
     }
 }
-
-impl std::error::Error for Denied {}
 
 /// Vote: term, node, and whether a quorum agreed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

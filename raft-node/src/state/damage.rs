@@ -45,7 +45,8 @@ struct State {
 }
 
 /// Error of a read whose suspect was reported.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct Reported(io::Error);
 
 /// Returns whether a read may succeed after a repair.
@@ -193,14 +194,6 @@ impl State {
         !self.suspects.is_empty() || self.fatal.is_some()
     }
 }
-
-impl fmt::Display for Reported {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl std::error::Error for Reported {}
 
 /// Result of one step through the saved rows or the log.
 pub(crate) struct Scanned<P> {

@@ -176,24 +176,15 @@ impl SessionsSummary {
 }
 
 /// Error of waiting for an applied index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WaitError {
     /// [`WAITERS_MAX`] calls are already waiting.
+    #[error("{WAITERS_MAX} wait for an applied index already")]
     Full,
     /// The host was dropped.
+    #[error("the state is closed")]
     Closed,
 }
-
-impl fmt::Display for WaitError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Full => write!(f, "{WAITERS_MAX} wait for an applied index already"),
-            Self::Closed => f.write_str("the state is closed"),
-        }
-    }
-}
-
-impl std::error::Error for WaitError {}
 
 /// Maximum number of calls that wait for an applied index. A further one fails with [`WaitError::Full`].
 pub const WAITERS_MAX: usize = 65_536;

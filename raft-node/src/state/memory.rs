@@ -1,6 +1,6 @@
 //! Memory of the state on this node: its charges and its limits. No entry's effect depends on them.
 
-use std::{fmt, io};
+use std::io;
 
 /// Memory that the state is charged, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,23 +33,15 @@ impl Default for MemoryLimits {
 }
 
 /// Error of a state whose index does not fit into the memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the keys need about {} MiB of memory, more than this node has for them",
+    self.size.div_ceil(1 << 20)
+)]
 pub struct IndexTooLarge {
     /// Upper bound of its charge in bytes.
     pub size: usize,
 }
-
-impl fmt::Display for IndexTooLarge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the keys need about {} MiB of memory, more than this node has for them",
-            self.size.div_ceil(1 << 20)
-        )
-    }
-}
-
-impl std::error::Error for IndexTooLarge {}
 
 impl From<IndexTooLarge> for io::Error {
     fn from(error: IndexTooLarge) -> Self {

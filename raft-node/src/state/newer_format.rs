@@ -1,12 +1,15 @@
 //! Error for intact data that only a newer version can read.
 
-use std::fmt;
 use std::io;
 
 use crate::state::levels::LEVEL;
 
 /// Data of a newer format. Its kind is never `InvalidData`, which would lead to a repair or a rebuild.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{subject} has a newer format, and needs a newer version of this program: one that reads format level \
+     {level}. This one reads levels up to {supported}"
+)]
 pub(crate) struct NewerFormat {
     /// Name of the data.
     pub(crate) subject: String,
@@ -25,19 +28,6 @@ impl NewerFormat {
         Ok(())
     }
 }
-
-impl fmt::Display for NewerFormat {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subject, level, supported } = self;
-        write!(
-            f,
-            "{subject} has a newer format, and needs a newer version of this program: one that reads format level \
-             {level}. This one reads levels up to {supported}"
-        )
-    }
-}
-
-impl std::error::Error for NewerFormat {}
 
 impl From<NewerFormat> for io::Error {
     fn from(newer: NewerFormat) -> Self {

@@ -5,8 +5,6 @@
 //! encoding is one version byte ([`FORMAT_VERSION`]), followed by exactly one CBOR item (RFC 8949) with the
 //! short names in the attributes below.
 
-use std::fmt;
-
 use bytes::Bytes;
 use rpc_core::rpc::codec;
 use serde::de::DeserializeOwned;
@@ -244,9 +242,10 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], size_max: usize) -> Result<T, Codec
 }
 
 /// Error for bytes that are not a valid command or reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// The size exceeds the limit.
+    #[error("{size} bytes exceed the limit of {size_max}")]
     TooLarge {
         /// Size in bytes.
         size: usize,
@@ -254,31 +253,21 @@ pub enum CodecError {
         size_max: usize,
     },
     /// The format version is unknown to this program.
+    #[error("format version {found} is not {FORMAT_VERSION}")]
     Version {
         /// Version byte.
         found: u8,
     },
     /// The contents do not match the format of this version.
+    #[error("malformed: {0}")]
     Malformed(String),
     /// There are bytes after the end of the item.
+    #[error("{count} bytes after the end")]
     Trailing {
         /// Number of bytes.
         count: usize,
     },
 }
-
-impl fmt::Display for CodecError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLarge { size, size_max } => write!(f, "{size} bytes exceed the limit of {size_max}"),
-            Self::Version { found } => write!(f, "format version {found} is not {FORMAT_VERSION}"),
-            Self::Malformed(reason) => write!(f, "malformed: {reason}"),
-            Self::Trailing { count } => write!(f, "{count} bytes after the end"),
-        }
-    }
-}
-
-impl std::error::Error for CodecError {}
 
 /// Version of the encoding of commands and replies.
 pub const FORMAT_VERSION: u8 = 1;

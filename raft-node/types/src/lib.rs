@@ -70,21 +70,25 @@ pub enum MemberChange {
 
 /// Reason why a change was not made. The change can be repeated. `R` is the reason of a refusal, and `N` the
 /// type of a number of voters.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChangeError<R, N = u64> {
     /// The request did not reach a leader that could act on it.
+    #[error("{0}")]
     Refused(R),
     /// There is no member with this id.
+    #[error("node {id} is not a member")]
     UnknownMember {
         /// Requested id.
         id: u64,
     },
     /// The address already belongs to a member.
+    #[error("node {id} is already a member at this address; if its data is lost, replace it")]
     AlreadyMember {
         /// Id of the member.
         id: u64,
     },
     /// The cluster would lose its quorum: too few of the voters before or after the change respond.
+    #[error("the cluster would lose its quorum: {needed} voters are needed, {alive:?} answer")]
     QuorumAtRisk {
         /// Voters that respond.
         alive: Vec<u64>,
@@ -92,21 +96,25 @@ pub enum ChangeError<R, N = u64> {
         needed: N,
     },
     /// The old member still responds and has its data. Only a lost member can be replaced.
+    #[error("node {id} is running with its data; only a member that lost its data can be replaced")]
     StillAlive {
         /// Id of the member.
         id: u64,
     },
     /// No node responds at the address.
+    #[error("no node answers at {address}")]
     Unreachable {
         /// Address of the node.
         address: String,
     },
     /// The node at the address already belongs to a cluster.
+    #[error("the node at {address} already belongs to a cluster")]
     NotEmpty {
         /// Address of the node.
         address: String,
     },
     /// The change was started but not completed before the deadline.
+    #[error("not finished in time: {step}; it is safe to repeat")]
     Unfinished {
         /// Step that was not completed.
         step: String,
@@ -130,32 +138,6 @@ impl<R> ChangeError<R, usize> {
         }
     }
 }
-
-impl<R: fmt::Display, N: fmt::Display> fmt::Display for ChangeError<R, N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(reason) => reason.fmt(f),
-            Self::UnknownMember { id } => write!(f, "node {id} is not a member"),
-            Self::AlreadyMember { id } => {
-                write!(f, "node {id} is already a member at this address; if its data is lost, replace it")
-            }
-            Self::QuorumAtRisk { alive, needed } => {
-                write!(f, "the cluster would lose its quorum: {needed} voters are needed, {alive:?} answer")
-            }
-            Self::StillAlive { id } => {
-                write!(
-                    f,
-                    "node {id} is running with its data; only a member that lost its data can be replaced"
-                )
-            }
-            Self::Unreachable { address } => write!(f, "no node answers at {address}"),
-            Self::NotEmpty { address } => write!(f, "the node at {address} already belongs to a cluster"),
-            Self::Unfinished { step } => write!(f, "not finished in time: {step}; it is safe to repeat"),
-        }
-    }
-}
-
-impl<R: fmt::Debug + fmt::Display, N: fmt::Debug + fmt::Display> std::error::Error for ChangeError<R, N> {}
 
 /// Progress of a member that receives the state, as known to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

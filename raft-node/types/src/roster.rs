@@ -1,7 +1,5 @@
 //! Members as operators know them: with names and URLs, and with an id that outlasts a replacement.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 
 use crate::ChangeError;
@@ -86,22 +84,26 @@ pub enum RosterChange {
 }
 
 /// Reason why a change of the roster was not made. The parameters are those of [`ChangeError`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum RosterError<R, N = u64> {
     /// Reason that any change of the members can have.
+    #[error("{0}")]
     Change(ChangeError<R, N>),
     /// The member to promote has a vote.
+    #[error("member {id} is not a learner: it has a vote")]
     NotLearner {
         /// Id of the member.
         id: u64,
     },
     /// The member to promote has not started, does not answer, or has not caught up.
+    #[error("member {id} is not in sync with the leader: promote it when it runs and has caught up")]
     NotInSync {
         /// Id of the member.
         id: u64,
     },
     /// A name or a URL is invalid, or the roster is full.
+    #[error("{reason}")]
     Invalid {
         /// Description for people.
         reason: String,
@@ -109,12 +111,14 @@ pub enum RosterError<R, N = u64> {
 }
 
 /// Reason why a text names no single member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FindError {
     /// No member has this name, number or id.
+    #[error("no member has the name, number or id `{}`", .0.escape_debug())]
     Unknown(String),
     /// Several members have this name or number. The list has their ids.
+    #[error("several members are called `{name}`: use one of the ids {1:?}", name = .0.escape_debug())]
     Ambiguous(String, Vec<u64>),
 }
 
@@ -211,39 +215,6 @@ impl<R, N> From<ChangeError<R, N>> for RosterError<R, N> {
         Self::Change(error)
     }
 }
-
-impl<R: fmt::Display, N: fmt::Display> fmt::Display for RosterError<R, N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Change(error) => error.fmt(f),
-            Self::NotLearner { id } => write!(f, "member {id} is not a learner: it has a vote"),
-            Self::NotInSync { id } => {
-                write!(
-                    f,
-                    "member {id} is not in sync with the leader: promote it when it runs and has caught up"
-                )
-            }
-            Self::Invalid { reason } => f.write_str(reason),
-        }
-    }
-}
-
-impl<R: fmt::Debug + fmt::Display, N: fmt::Debug + fmt::Display> std::error::Error for RosterError<R, N> {}
-
-impl fmt::Display for FindError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown(text) => {
-                write!(f, "no member has the name, number or id `{}`", text.escape_debug())
-            }
-            Self::Ambiguous(text, ids) => {
-                write!(f, "several members are called `{}`: use one of the ids {ids:?}", text.escape_debug())
-            }
-        }
-    }
-}
-
-impl std::error::Error for FindError {}
 
 #[cfg(test)]
 mod tests {

@@ -428,11 +428,13 @@ impl Builder {
 }
 
 /// Reason why a peer does not start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// Two methods share one wire id.
+    #[error("{0}")]
     NameCollision(NameCollision),
     /// [`Builder::security`] was not called.
+    #[error("no security was chosen (Builder::security, or start_insecure)")]
     NoSecurity,
 }
 
@@ -441,17 +443,6 @@ impl From<NameCollision> for StartError {
         Self::NameCollision(collision)
     }
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NameCollision(collision) => collision.fmt(f),
-            Self::NoSecurity => f.write_str("no security was chosen (Builder::security, or start_insecure)"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 impl fmt::Debug for Builder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -403,7 +403,7 @@ impl<'a, T, E> IntoIterator for &'a Replies<T, E> {
 }
 
 /// Error: fewer calls succeeded than wanted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Short<T, E> {
     /// Required number of successes.
     pub wanted: usize,
@@ -421,8 +421,6 @@ impl<T, E: fmt::Display> fmt::Display for Short<T, E> {
         Ok(())
     }
 }
-
-impl<T: fmt::Debug, E: fmt::Debug + fmt::Display> std::error::Error for Short<T, E> {}
 
 #[cfg(test)]
 mod tests;

@@ -256,24 +256,15 @@ impl fmt::Debug for Gossip {
 }
 
 /// Reason why the rounds cannot start.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The advertisement of this node is invalid.
+    #[error("{0}")]
     Own(Reason),
     /// The peer already serves other methods with the names of [`Peers`].
+    #[error("{0}")]
     Names(NameCollision),
 }
-
-impl fmt::Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Own(reason) => reason.fmt(f),
-            Self::Names(collision) => collision.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
 
 /// Watch for changes of [`Gossip::known`].
 pub struct Watch {

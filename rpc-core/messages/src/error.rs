@@ -254,11 +254,13 @@ pub struct Origin {
 }
 
 /// Error of a call: the method's own typed error, or one of the RPC system.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError<E> {
     /// The method ran and returned this error.
+    #[error("{0}")]
     Method(E),
     /// The call failed outside the method. `outcome` says whether the method may have run.
+    #[error("{0}")]
     Rpc(RpcError),
 }
 
@@ -277,17 +279,6 @@ impl<E> From<RpcError> for CallError<E> {
         Self::Rpc(error)
     }
 }
-
-impl<E: fmt::Display> fmt::Display for CallError<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Method(error) => error.fmt(f),
-            Self::Rpc(error) => error.fmt(f),
-        }
-    }
-}
-
-impl<E: fmt::Debug + fmt::Display> std::error::Error for CallError<E> {}
 
 /// Error of a handler.
 #[derive(Clone, Debug)]

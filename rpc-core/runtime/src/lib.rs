@@ -306,16 +306,9 @@ impl fmt::Debug for Runtime {
 }
 
 /// The deadline passed before the future was done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("deadline has elapsed")]
 pub struct Elapsed;
-
-impl fmt::Display for Elapsed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("deadline has elapsed")
-    }
-}
-
-impl std::error::Error for Elapsed {}
 
 /// Running task. Awaiting it returns its output; if it is dropped, the task continues.
 pub struct Task<T> {
@@ -345,16 +338,9 @@ impl<T> fmt::Debug for Task<T> {
 }
 
 /// The task was aborted or panicked, or its node crashed, before it had a result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("task ended without a result")]
 pub struct Aborted;
-
-impl fmt::Display for Aborted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("task ended without a result")
-    }
-}
-
-impl std::error::Error for Aborted {}
 
 /// Returns the message of a panic.
 pub fn panic_message(panic: &(dyn Any + Send)) -> &str {

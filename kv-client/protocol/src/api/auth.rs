@@ -399,7 +399,8 @@ pub struct AuthToken {
 
 /// Reason why a user or a change of users is refused. The texts are those of etcd, which programs compare. They are
 /// part of the protocol: a [`KvError::Denied`] begins with one of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{}", self.text())]
 pub enum AuthError {
     /// Authentication cannot be on without the user [`ROOT`].
     #[serde(rename = "nu")]
@@ -500,14 +501,6 @@ impl AuthError {
         KvError::Denied { reason: format!("{}: {details}", self.text()) }
     }
 }
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.text())
-    }
-}
-
-impl std::error::Error for AuthError {}
 
 impl From<AuthError> for KvError {
     fn from(error: AuthError) -> Self {

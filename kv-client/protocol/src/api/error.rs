@@ -8,10 +8,11 @@ use super::{SEQUENCE_WINDOW, SESSIONS_MAX};
 
 /// Reason why a call was not answered. Each variant except [`KvError::Unknown`] is definite for the attempt
 /// that received it: that attempt has no effect and never will.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KvError {
     /// Definite: this node is not the leader, and could not forward the request to the leader.
     #[serde(rename = "l")]
+    #[error("{}", not_leader(.leader.as_ref()))]
     NotLeader {
         /// Leader known to the node.
         #[serde(rename = "l")]
@@ -19,9 +20,11 @@ pub enum KvError {
     },
     /// Definite: no quorum confirmed that this node is the leader.
     #[serde(rename = "q")]
+    #[error("no quorum answers")]
     NoQuorum,
     /// Definite: a limit for work in flight was reached. Retry later.
     #[serde(rename = "b")]
+    #[error("busy, try again in {retry_after_ms} ms")]
     Busy {
         /// Time to wait before a retry.
         #[serde(rename = "w")]
@@ -29,6 +32,7 @@ pub enum KvError {
     },
     /// Definite: a size exceeds its limit.
     #[serde(rename = "t")]
+    #[error("the {what} of {size} bytes is larger than the limit of {max} bytes")]
     TooLarge {
         /// Object that is too large.
         #[serde(rename = "o")]
@@ -42,6 +46,7 @@ pub enum KvError {
     },
     /// Definite: a transaction has too many keys.
     #[serde(rename = "tk")]
+    #[error("the transaction names {count} keys, more than the limit of {max}")]
     TooManyKeys {
         /// Number of keys.
         #[serde(rename = "n")]
@@ -52,27 +57,37 @@ pub enum KvError {
     },
     /// Definite: a key is empty. Keys have at least one byte.
     #[serde(rename = "e")]
+    #[error("the key is empty; it must have at least one byte")]
     EmptyKey,
     /// Definite: the session table is full, and no session was opened.
     #[serde(rename = "sf")]
+    #[error(
+        "the cluster has {SESSIONS_MAX} open sessions, its limit; try again in a minute, or end unused ones \
+         with `kv-client admin sessions --end-unused 1h`"
+    )]
     SessionsFull,
     /// Definite: the session does not exist. The outcome of earlier attempts of the same write can no longer
     /// be determined.
     #[serde(rename = "sx")]
+    #[error("the session has expired")]
     SessionExpired,
     /// Definite: the sequence is below the session's floor, so the outcome of the write was returned before. Or another
     /// write has its number, because a copy of the client uses the session.
     #[serde(rename = "st")]
+    #[error("the answer was received before, or a copy of this client uses its session")]
     Stale,
     /// Definite: the sequence is [`SEQUENCE_WINDOW`] or more above the floor. A later attempt with a higher
     /// floor may succeed.
     #[serde(rename = "sr")]
+    #[error("{SEQUENCE_WINDOW} writes of the session are not acknowledged yet")]
     RecordsFull,
     /// Definite: the node is stopping.
     #[serde(rename = "dr")]
+    #[error("the node is stopping")]
     Draining,
     /// Definite: the node does not belong to a cluster, or not yet.
     #[serde(rename = "nm")]
+    #[error("the node is not part of a cluster: {phase}")]
     NotMember {
         /// Phase of the node, in one sentence.
         #[serde(rename = "w")]
@@ -80,6 +95,7 @@ pub enum KvError {
     },
     /// Definite: the request is for another cluster than that of the node.
     #[serde(rename = "fc")]
+    #[error("the node belongs to cluster {cluster:032x}")]
     ForeignCluster {
         /// Cluster of the node.
         #[serde(rename = "c")]
@@ -87,9 +103,11 @@ pub enum KvError {
     },
     /// Definite: the deadline passed before the write was proposed or the read could be served.
     #[serde(rename = "dl")]
+    #[error("the time was over before the request could be served")]
     Deadline,
     /// Definite: the request is not allowed on this node.
     #[serde(rename = "dn")]
+    #[error("denied: {reason}")]
     Denied {
         /// Reason in one sentence.
         #[serde(rename = "w")]
@@ -97,6 +115,7 @@ pub enum KvError {
     },
     /// Definite: the node's disk failed before the write was proposed, or during a read.
     #[serde(rename = "dk")]
+    #[error("the node's disk failed: {reason}")]
     Disk {
         /// Error of the disk.
         #[serde(rename = "w")]
@@ -105,6 +124,7 @@ pub enum KvError {
     /// Definite: the leader's disk is too full for writes. Reads continue, and writes are possible again once
     /// there is space.
     #[serde(rename = "df")]
+    #[error("the leader's disk is full: {free} bytes are left, of which {reserve} are kept free")]
     DiskFull {
         /// Free space in bytes.
         #[serde(rename = "f")]
@@ -116,6 +136,7 @@ pub enum KvError {
     /// Definite: the asked node no longer has all of the requested changes. The client must read the keys
     /// again, and continue to watch from there.
     #[serde(rename = "cp")]
+    #[error("changes are forgotten: only those after revision {after} are known; read the keys again")]
     Compacted {
         /// Revision after which the node has all changes.
         #[serde(rename = "r")]
@@ -123,6 +144,7 @@ pub enum KvError {
     },
     /// Not definite: the request may take effect now, later or never.
     #[serde(rename = "u")]
+    #[error("the outcome is unknown")]
     Unknown,
 }
 
@@ -169,57 +191,6 @@ impl fmt::Display for Limited {
     }
 }
 
-impl fmt::Display for KvError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotLeader { leader: Some(leader) } => write!(f, "not the leader, which is {leader}"),
-            Self::NotLeader { leader: None } => f.write_str("no leader is known"),
-            Self::NoQuorum => f.write_str("no quorum answers"),
-            Self::Busy { retry_after_ms } => write!(f, "busy, try again in {retry_after_ms} ms"),
-            Self::TooLarge { what, size, max } => {
-                write!(f, "the {what} of {size} bytes is larger than the limit of {max} bytes")
-            }
-            Self::TooManyKeys { count, max } => {
-                write!(f, "the transaction names {count} keys, more than the limit of {max}")
-            }
-            Self::EmptyKey => f.write_str("the key is empty; it must have at least one byte"),
-            Self::SessionsFull => write!(
-                f,
-                "the cluster has {SESSIONS_MAX} open sessions, its limit; try again in a minute, or end unused ones \
-                 with `kv-client admin sessions --end-unused 1h`"
-            ),
-            Self::SessionExpired => f.write_str("the session has expired"),
-            Self::Stale => {
-                f.write_str("the answer was received before, or a copy of this client uses its session")
-            }
-            Self::RecordsFull => {
-                write!(f, "{SEQUENCE_WINDOW} writes of the session are not acknowledged yet")
-            }
-            Self::Draining => f.write_str("the node is stopping"),
-            Self::NotMember { phase } => write!(f, "the node is not part of a cluster: {phase}"),
-            Self::ForeignCluster { cluster } => write!(f, "the node belongs to cluster {cluster:032x}"),
-            Self::Deadline => f.write_str("the time was over before the request could be served"),
-            Self::Denied { reason } => write!(f, "denied: {reason}"),
-            Self::Disk { reason } => write!(f, "the node's disk failed: {reason}"),
-            Self::DiskFull { free, reserve } => {
-                write!(
-                    f,
-                    "the leader's disk is full: {free} bytes are left, of which {reserve} are kept free"
-                )
-            }
-            Self::Compacted { after } => {
-                write!(
-                    f,
-                    "changes are forgotten: only those after revision {after} are known; read the keys again"
-                )
-            }
-            Self::Unknown => f.write_str("the outcome is unknown"),
-        }
-    }
-}
-
-impl std::error::Error for KvError {}
-
 /// Member to ask instead. It may be outdated, or not reachable for this client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint {
@@ -235,4 +206,11 @@ impl fmt::Display for Hint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} at {}", self.id, self.address)
     }
+}
+
+fn not_leader(leader: Option<&Hint>) -> String {
+    leader.map_or_else(
+        || "no leader is known".to_owned(),
+        |leader| format!("not the leader, which is {leader}"),
+    )
 }

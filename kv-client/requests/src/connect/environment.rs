@@ -1,7 +1,6 @@
 //! Settings of `Client::from_env`, with the same precedence as in the command.
 
 use std::ffi::OsString;
-use std::fmt;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -11,16 +10,9 @@ use crate::console::settings_file::{
 };
 
 /// Mistake in an environment variable or in the settings file. Its text names the source.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct SettingsError(String);
-
-impl fmt::Display for SettingsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for SettingsError {}
 
 /// Takes each setting from its variable, or else from the file. `default_file` applies if no variable names one.
 pub(super) fn settings(

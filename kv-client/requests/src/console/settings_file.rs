@@ -110,27 +110,18 @@ impl fmt::Display for BadSettings {
 }
 
 /// Mistake in the value of a setting.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BadValue {
     /// It breaks this rule.
+    #[error("{0}")]
     Rule(&'static str),
     /// It is not a duration.
+    #[error("must be {}", period::FORM)]
     Duration,
     /// It contains a wrong endpoint.
+    #[error("{0}")]
     Endpoint(BadEndpoint),
 }
-
-impl fmt::Display for BadValue {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Rule(rule) => f.write_str(rule),
-            Self::Duration => write!(f, "must be {}", period::FORM),
-            Self::Endpoint(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for BadValue {}
 
 /// Parses endpoints that are separated by commas, with any spaces between them. A comma at the end is ignored.
 ///

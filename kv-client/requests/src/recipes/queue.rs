@@ -48,7 +48,7 @@ pub(crate) struct Candidate {
 
 /// Reason why a lock was not acquired, or an election not won. Nothing is left in the store, or it is removed
 /// in the background.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AcquireError {
     /// The key of the candidate is not known to be written.
@@ -323,8 +323,6 @@ impl fmt::Display for AcquireError {
         }
     }
 }
-
-impl std::error::Error for AcquireError {}
 
 /// Maximum time to wait for the removal of a candidate that was stopped.
 const LEAVE_PATIENCE: Duration = Duration::from_millis(500);

@@ -1,58 +1,45 @@
 //! Changes of flows by operators.
 
-use std::fmt;
-
 use crate::api::{Condition, Item, Operation, Test, Transaction};
 use crate::flows::state::record::{Active, EndedFlow, FlowEnd, Stuck, pack, unpack};
 use crate::flows::state::store::{Store, exists};
 use crate::{Refusal, WriteError};
 
 /// Reason why a flow was not changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OperateError {
     /// There is no flow with this id.
+    #[error("there is no flow with this id")]
     NotFound,
     /// Only a flow that is stuck can be continued.
+    #[error("the flow is not stuck")]
     NotStuck,
     /// The flow has ended.
+    #[error("the flow has ended")]
     HasEnded,
     /// The flow has not begun a step with this name.
+    #[error("the flow has not begun a step with this name")]
     NoStep,
     /// The outcome of the step is known.
+    #[error("the outcome of the step is known")]
     NoDoubt,
     /// The function has returned its result, which is final.
+    #[error("its function has returned a result, which is final")]
     HasReturned,
     /// The steps of the flow are being undone already.
+    #[error("it is being undone already")]
     IsUndone,
     /// A worker that serves the kind runs an earlier version, which does not know this.
+    #[error("a worker of an earlier version serves its kind, and must be updated first")]
     OldWorker,
     /// The flow could not be read.
+    #[error("{0}")]
     Read(Refusal),
     /// The change is not known to be made.
+    #[error("{0}")]
     Write(WriteError),
 }
-
-impl fmt::Display for OperateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotFound => f.write_str("there is no flow with this id"),
-            Self::NotStuck => f.write_str("the flow is not stuck"),
-            Self::HasEnded => f.write_str("the flow has ended"),
-            Self::NoStep => f.write_str("the flow has not begun a step with this name"),
-            Self::NoDoubt => f.write_str("the outcome of the step is known"),
-            Self::HasReturned => f.write_str("its function has returned a result, which is final"),
-            Self::IsUndone => f.write_str("it is being undone already"),
-            Self::OldWorker => {
-                f.write_str("a worker of an earlier version serves its kind, and must be updated first")
-            }
-            Self::Read(refusal) => refusal.fmt(f),
-            Self::Write(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for OperateError {}
 
 impl From<Refusal> for OperateError {
     fn from(refusal: Refusal) -> Self {

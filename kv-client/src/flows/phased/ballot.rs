@@ -59,7 +59,7 @@ pub enum Decision {
 }
 
 /// Reason why a common change was not made.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub struct Aborted {
     /// Names of the services that voted no or did not answer, with their reasons. Empty if the worker that
     /// asked them has died, or if the function no longer waited for them.
@@ -72,8 +72,6 @@ impl fmt::Display for Aborted {
         self.reasons.iter().try_for_each(|(name, reason)| write!(f, "; {name}: {reason}"))
     }
 }
-
-impl std::error::Error for Aborted {}
 
 /// Value of the key that decides.
 #[derive(Debug, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::ballot::Aborted;
 
 /// Reason why a phased commit was not made, by party.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub struct CommitError {
     /// Names of the parties that did not vote yes, with their reasons. Empty if the worker that asked them
     /// has died, or if the function no longer waited for them.
@@ -45,5 +45,3 @@ impl fmt::Display for CommitError {
         Aborted::from(self.clone()).fmt(f)
     }
 }
-
-impl std::error::Error for CommitError {}

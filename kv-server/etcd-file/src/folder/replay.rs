@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::{fmt, io};
+use std::io;
 
 use prost::Message;
 
@@ -61,16 +61,11 @@ pub(super) fn replay(reader: &mut Reader, entries: &[Entry]) -> io::Result<Chang
 
 /// Cause of the error for a folder in which the alarm CORRUPT is raised.
 #[doc(hidden)]
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "etcd has raised the alarm CORRUPT, so its members differ, or `kv-client follow` has taken its place"
+)]
 pub struct CorruptAlarm;
-
-impl fmt::Display for CorruptAlarm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("etcd has raised the alarm CORRUPT, so its members differ, or `kv-client follow` has taken its place")
-    }
-}
-
-impl std::error::Error for CorruptAlarm {}
 
 /// Effect of a transaction whose puts are all nested, during the alarm NOSPACE. etcd overlooked such puts until 3.5.33,
 /// 3.6.14 and 3.7.1, and its files have only the first two numbers of its version.

@@ -10,7 +10,6 @@
 //! The port borrows most of its size from the node, which may have less room for it ([`Budget::set_room`]).
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,16 +56,9 @@ fn answers_size(size: usize) -> usize {
 }
 
 /// Error of a charge that does not fit into its share.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("too many requests for the memory of this node; try again later")]
 pub(crate) struct Full;
-
-impl fmt::Display for Full {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("too many requests for the memory of this node; try again later")
-    }
-}
-
-impl std::error::Error for Full {}
 
 /// Memory budget of the port. Clones share it.
 #[derive(Clone)]

@@ -305,7 +305,7 @@ impl Table {
 }
 
 /// Two methods of one peer that a request cannot distinguish: they have the same name, or the same wire id.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct NameCollision {
     first: String,
     second: String,
@@ -320,8 +320,6 @@ impl fmt::Display for NameCollision {
         write!(f, "methods `{first}` and `{second}` share one wire id: rename one")
     }
 }
-
-impl std::error::Error for NameCollision {}
 
 /// Error for callers whose body cannot be decoded. The schema is computed only once, because invalid requests
 /// are cheap to send.

@@ -1,7 +1,6 @@
 //! Hybrid clock that orders writes: a wall clock that never goes back, with a counter for writes at the same
 //! time.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -84,19 +83,12 @@ impl HybridClock {
 }
 
 /// Error for a stamp whose clock is too far ahead.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a stamp is {:?} ahead of the clock", self.ahead)]
 pub struct FarAhead {
     /// Difference to the local clock.
     pub ahead: Duration,
 }
-
-impl fmt::Display for FarAhead {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "a stamp is {:?} ahead of the clock", self.ahead)
-    }
-}
-
-impl std::error::Error for FarAhead {}
 
 #[cfg(test)]
 mod tests {

@@ -190,40 +190,31 @@ pub struct RefusedEntry {
 }
 
 /// Reason why an entry is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Reason {
     /// The limit [`NODES_MAX`] is reached.
+    #[error("too many nodes are known")]
     TooManyNodes,
     /// The entry has more than [`ADDRESSES_MAX`] addresses.
+    #[error("too many addresses")]
     TooManyAddresses,
     /// An address has no host or port.
+    #[error("an address without host or port")]
     UselessAddress,
     /// The entry has more than [`SERVICES_MAX`] services.
+    #[error("too many services")]
     TooManyServices,
     /// The name of a service is longer than [`SERVICE_NAME_SIZE_MAX`] bytes.
+    #[error("the name of a service is too long")]
     LongServiceName,
     /// The clock of the writer is more than [`super::AHEAD_MAX`] ahead.
+    #[error("written by a clock that is far ahead")]
     FarAhead,
     /// Reason unknown to this version.
     #[serde(other)]
+    #[error("refused")]
     Other,
 }
-
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::TooManyNodes => "too many nodes are known",
-            Self::TooManyAddresses => "too many addresses",
-            Self::UselessAddress => "an address without host or port",
-            Self::TooManyServices => "too many services",
-            Self::LongServiceName => "the name of a service is too long",
-            Self::FarAhead => "written by a clock that is far ahead",
-            Self::Other => "refused",
-        })
-    }
-}
-
-impl std::error::Error for Reason {}
 
 fn address_texts<S: Serializer>(addresses: &[SocketAddr], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(addresses.iter().map(ToString::to_string))

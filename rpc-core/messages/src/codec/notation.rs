@@ -5,8 +5,6 @@
 //! `simple(n)`, comments `/ .. /`. Not supported: numbers beyond 64 bits, `b64'..'`, encoding indicators on
 //! single values, chunked strings.
 
-use std::fmt;
-
 use bytes::Bytes;
 
 use super::DEPTH_MAX;
@@ -35,21 +33,14 @@ pub fn from_diagnostic(text: &str) -> Result<Bytes, NotationError> {
 }
 
 /// Syntax error in diagnostic notation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("at byte {at}: expected {expected}")]
 pub struct NotationError {
     /// Position in bytes from the start of the text.
     pub at: usize,
     /// Syntax that would be valid there.
     pub expected: &'static str,
 }
-
-impl fmt::Display for NotationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at byte {}: expected {}", self.at, self.expected)
-    }
-}
-
-impl std::error::Error for NotationError {}
 
 struct Reader<'a> {
     text: &'a str,

@@ -219,16 +219,9 @@ fn unknown_fields(names: &'static [&'static str]) -> Vec<Field> {
 }
 
 /// A pass ended early. The reason does not matter, and would take code for each field of each type.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("the sample was refused")]
 struct Refused;
-
-impl std::fmt::Display for Refused {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the sample was refused")
-    }
-}
-
-impl std::error::Error for Refused {}
 
 impl serde::de::Error for Refused {
     fn custom<T: std::fmt::Display>(_: T) -> Self {

@@ -173,15 +173,19 @@ impl fmt::Display for LostReason {
 }
 
 /// Reason why a request was not accepted. The call was not executed and never will be.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The connection does not exist, or has ended.
+    #[error("no such connection")]
     UnknownConnection,
     /// The peer accepts no new calls on this connection.
+    #[error("the peer takes no new calls")]
     Draining,
     /// The number of open calls has reached the smaller limit of the two sides.
+    #[error("too many calls in flight on this connection")]
     Busy,
     /// The body is larger than either side allows.
+    #[error("message of {size} bytes is above the limit of {max}")]
     TooLarge {
         /// The body's size in bytes.
         size: usize,
@@ -189,19 +193,6 @@ pub enum SendError {
         max: usize,
     },
 }
-
-impl fmt::Display for SendError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnknownConnection => f.write_str("no such connection"),
-            Self::Draining => f.write_str("the peer takes no new calls"),
-            Self::Busy => f.write_str("too many calls in flight on this connection"),
-            Self::TooLarge { size, max } => write!(f, "message of {size} bytes is above the limit of {max}"),
-        }
-    }
-}
-
-impl std::error::Error for SendError {}
 
 /// State of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

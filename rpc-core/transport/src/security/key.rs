@@ -178,30 +178,21 @@ impl fmt::Debug for PublicKey {
 }
 
 /// Reason why a text is not a valid key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The first line does not match this kind of key.
+    #[error("the first line is not \"{expected}\"")]
     Title {
         /// Expected first line.
         expected: &'static str,
     },
     /// The key is not 64 hex digits.
+    #[error("the key is not 64 hex digits")]
     Digits,
     /// All bytes are zero, as in a file that was never written.
+    #[error("the key is all zeros")]
     Zero,
 }
-
-impl fmt::Display for KeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Title { expected } => write!(f, "the first line is not \"{expected}\""),
-            Self::Digits => f.write_str("the key is not 64 hex digits"),
-            Self::Zero => f.write_str("the key is all zeros"),
-        }
-    }
-}
-
-impl std::error::Error for KeyError {}
 
 fn text(title: &str, bytes: &[u8; 32]) -> String {
     format!("{title}\n{}\n", PublicKey(*bytes))

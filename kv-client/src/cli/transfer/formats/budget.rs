@@ -3,8 +3,6 @@
 //! Each reader charges an estimate before it allocates. A file that does not fit is refused with a sentence, and
 //! the process is neither aborted nor killed.
 
-use std::fmt;
-
 use indicatif::HumanBytes;
 use rustix::process::{Resource, getrlimit};
 
@@ -50,25 +48,15 @@ impl Budget {
 }
 
 /// Refusal of an input because of its size.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum TooLarge {
     /// It needs more than this many bytes of memory.
+    #[error(
+        "it needs more than the {} of memory that this command may use: split it, or allow more memory",
+        HumanBytes(*.memory)
+    )]
     Input { memory: u64 },
     /// The list or object in this line has more items than a value can hold.
+    #[error("line {line}: a list or object is too large for one value")]
     Value { line: usize },
 }
-
-impl fmt::Display for TooLarge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Input { memory } => write!(
-                f,
-                "it needs more than the {} of memory that this command may use: split it, or allow more memory",
-                HumanBytes(*memory)
-            ),
-            Self::Value { line } => write!(f, "line {line}: a list or object is too large for one value"),
-        }
-    }
-}
-
-impl std::error::Error for TooLarge {}

@@ -1,7 +1,6 @@
 //! Text, value and source of the settings, and the errors that name them.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -232,7 +231,7 @@ impl Label {
 }
 
 /// Error for a setting that cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) struct ConfigError {
     label: Label,
     problem: String,
@@ -256,5 +255,3 @@ impl fmt::Display for ConfigError {
         write!(f, " {}", self.problem)
     }
 }
-
-impl Error for ConfigError {}

@@ -1,15 +1,15 @@
 //! Error of opening a data folder.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
 const MIB: u64 = 1024 * 1024;
 
 /// Error of opening a data folder.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder cannot be read or written.
+    #[error("data folder {}: {error}", .folder.display())]
     Unusable {
         /// Path of the folder.
         folder: PathBuf,
@@ -17,17 +17,24 @@ pub enum OpenError {
         error: io::Error,
     },
     /// Another process is using the folder.
+    #[error("data folder {}: another process uses it", .folder.display())]
     InUse {
         /// Path of the folder.
         folder: PathBuf,
     },
     /// The creation of the folder as a [`NewFolder`](crate::real::NewFolder) was interrupted. It does not contain
     /// the data of a node.
+    #[error(
+        "data folder {}: it was not finished when the command that made it was interrupted: type that command \
+         again, it begins anew",
+        .folder.display()
+    )]
     Unfinished {
         /// Path of the folder.
         folder: PathBuf,
     },
     /// There is not enough free space to open the folder safely.
+    #[error("data folder {}: {free} bytes are free, {needed} are needed", .folder.display())]
     NoSpace {
         /// Path of the folder.
         folder: PathBuf,
@@ -37,6 +44,10 @@ pub enum OpenError {
         needed: u64,
     },
     /// The folder does not contain a node's data yet, and its disk is too small for a new node.
+    #[error(
+        "data folder {}: a new node needs {} MiB, and the disk has {} MiB",
+        .folder.display(), .needed.div_ceil(MIB), .total / MIB
+    )]
     TooSmall {
         /// Path of the folder.
         folder: PathBuf,
@@ -46,6 +57,7 @@ pub enum OpenError {
         needed: u64,
     },
     /// The database in the folder is damaged.
+    #[error("data folder {} is damaged: {what}", .folder.display())]
     Damaged {
         /// Path of the folder.
         folder: PathBuf,
@@ -65,33 +77,3 @@ impl OpenError {
         }
     }
 }
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unusable { folder, error } => write!(f, "data folder {}: {error}", folder.display()),
-            Self::InUse { folder } => write!(f, "data folder {}: another process uses it", folder.display()),
-            Self::Unfinished { folder } => write!(
-                f,
-                "data folder {}: it was not finished when the command that made it was interrupted: type that command \
-                 again, it begins anew",
-                folder.display()
-            ),
-            Self::NoSpace { folder, free, needed } => {
-                write!(f, "data folder {}: {free} bytes are free, {needed} are needed", folder.display())
-            }
-            Self::TooSmall { folder, total, needed } => write!(
-                f,
-                "data folder {}: a new node needs {} MiB, and the disk has {} MiB",
-                folder.display(),
-                needed.div_ceil(MIB),
-                total / MIB
-            ),
-            Self::Damaged { folder, what } => {
-                write!(f, "data folder {} is damaged: {what}", folder.display())
-            }
-        }
-    }
-}
-
-impl std::error::Error for OpenError {}

@@ -62,27 +62,18 @@ impl fmt::Debug for Pin {
 
 /// Error of a read with a [`Pin`].
 #[doc(hidden)]
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum PinError {
     /// The node no longer has what the reader needs.
+    #[error("the history now begins at revision {oldest}")]
     Lost {
         /// Oldest revision of the history.
         oldest: u64,
     },
     /// The disk failed.
+    #[error("{0}")]
     Disk(io::Error),
 }
-
-impl fmt::Display for PinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lost { oldest } => write!(f, "the history now begins at revision {oldest}"),
-            Self::Disk(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for PinError {}
 
 /// All pins of a host. Clones share them. No other lock is taken while this one is held.
 #[derive(Clone, Default)]
