@@ -57,10 +57,11 @@ mod worker;
 
 use std::fmt;
 use std::future::{Future, ready};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc_core::runtime::Task;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -166,7 +167,7 @@ impl Flows {
         let worker = &self.shared.worker;
         worker.serve(kind.name(), function::encoded(function));
         let start = || worker.store.runtime().spawn("worker of flows", Arc::clone(worker).work());
-        self.shared.task.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(start);
+        self.shared.task.lock().get_or_insert_with(start);
         self
     }
 
@@ -201,7 +202,7 @@ impl Flows {
         let store = worker.store.clone();
         let starts = scheduler::run(store.clone(), name, schedule, move || worker.delay(name));
         let task = store.runtime().spawn("schedule of flows", starts);
-        flows.shared.schedules.lock().unwrap_or_else(PoisonError::into_inner).push(task);
+        flows.shared.schedules.lock().push(task);
         flows
     }
 
@@ -399,10 +400,10 @@ impl Flows {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        if let Some(task) = self.task.get_mut().unwrap_or_else(PoisonError::into_inner) {
+        if let Some(task) = self.task.get_mut() {
             task.abort();
         }
-        let schedules = self.schedules.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let schedules = self.schedules.get_mut();
         schedules.iter().for_each(Task::abort);
         self.worker.stop();
     }

@@ -26,12 +26,13 @@ mod survey;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::{Watch, WatchReceiver, WatchSender};
 use openraft::errors::Fatal;
 use openraft::{Raft, ServerState};
+use parking_lot::{Mutex, MutexGuard};
 use raft_types::{MemberChange, Profile};
 use rpc_core::runtime::{Aborted, Instant, Runtime};
 use tokio::sync::SetOnce;
@@ -480,7 +481,7 @@ impl Lifecycle {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use rpc_core::endpoint::Lane;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{CallError, CallOutcome, Code, Remote, RpcError};
@@ -411,13 +412,13 @@ impl Network {
     /// Records that the leader has asked a successor to take over.
     pub(crate) fn expect_successor(&self) {
         let due = self.runtime.now() + self.round_trips(ELECTION_ROUND_TRIPS);
-        *self.successor_due.lock().unwrap_or_else(PoisonError::into_inner) = due;
+        *self.successor_due.lock() = due;
     }
 
     /// Returns whether a distant successor may still be taking over. This node then takes no part in pre-votes:
     /// members that are close to each other would elect one of them before the successor has their votes.
     pub(crate) fn awaits_successor(&self) -> bool {
-        self.runtime.now() < *self.successor_due.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runtime.now() < *self.successor_due.lock()
     }
 
     /// Returns the longest round trip to a member that is far away, or zero if there is none. The connection

@@ -38,7 +38,7 @@ use crate::background::level;
 use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
-use crate::disk::{Disk, Space, locked};
+use crate::disk::{Disk, Space};
 use crate::host::{
     Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
 };
@@ -382,7 +382,7 @@ impl<S: StateMachine> Node<S> {
     /// Sets the time between the beginnings of two passes in which the node reads all its data again. Default: a day.
     #[doc(hidden)]
     pub fn set_scrub_interval(&self, interval: Duration) {
-        *locked(&self.lifecycle.scrub_interval) = Some(interval);
+        *self.lifecycle.scrub_interval.lock() = Some(interval);
     }
 
     /// Returns the steps of traced requests on this node.

@@ -6,16 +6,16 @@
 pub(crate) mod donors;
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::alias::EntryOf;
+use parking_lot::Mutex;
 use rpc_core::runtime::{Instant, Runtime};
 
 use self::donors::{Donors, ItemName};
 use crate::config::NodeConfig;
-use crate::disk::locked;
 use crate::host::{DamagedRow, Items, StoredRows};
 use crate::state::damage::{DamageReports, Suspect};
 use crate::state::thread_pool::ThreadPool;
@@ -96,7 +96,7 @@ impl Repairer {
     /// Tries to repair each suspect once. The next sync of the store makes that durable.
     pub(crate) async fn round(&self, donors: &mut Donors) -> io::Result<Unrepaired> {
         let now = self.runtime.now();
-        let is_overdue = now - *locked(&self.asking_since).get_or_insert(now) >= HISTORY_PATIENCE;
+        let is_overdue = now - *self.asking_since.lock().get_or_insert(now) >= HISTORY_PATIENCE;
 
         let mut left = Unrepaired::default();
         for suspect in self.reports.suspects() {
@@ -116,7 +116,7 @@ impl Repairer {
         }
         self.reports.set_widespread(left.is_widespread);
         if left.names.is_empty() {
-            *locked(&self.asking_since) = None;
+            *self.asking_since.lock() = None;
         }
         Ok(left)
     }

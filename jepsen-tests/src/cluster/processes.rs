@@ -15,11 +15,12 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use kv_client::api::{FaultsReply, FaultsRequest, KvClient, KvError, LinkFault, MemberChange};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::fault::{Direction, FaultHits, LinkPolicy};
 use rpc_core::driver::key_file;
 use rpc_core::driver::udp::UdpSocket;
@@ -534,7 +535,7 @@ impl ProcessCluster {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.state.lock()
     }
 }
 

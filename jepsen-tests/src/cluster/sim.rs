@@ -8,10 +8,11 @@ mod resizer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::server::{PrefixQuota, Server, ServerConfig};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::RESERVE_MAX;
 use raft_node::disk::sim::{CutPoint, SimDisk, SimDiskOptions};
 use raft_node::machine::HistoryLimits;
@@ -612,7 +613,7 @@ impl SimCluster {
 }
 
 fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 fn address(node: u64) -> SocketAddr {

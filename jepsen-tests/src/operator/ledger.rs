@@ -1,7 +1,8 @@
 //! The acknowledged writes, and which of them the operator has given up.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::startup::Source;
 
 use super::machines::Lineage;
@@ -112,6 +113,6 @@ impl Ledger {
     }
 
     fn pages(&self) -> MutexGuard<'_, Pages> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_backup::Keep;
@@ -10,6 +10,7 @@ use kv_client::Client;
 use kv_server::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
 use kv_server::server::{BackupOptions, Options, Server, ServerConfig};
 use kv_server::startup::{End, Notice, StartupConfig, Surroundings};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::startup::{Source, StartupSettings};
 use raft_node::{NodeConfig, Profile, offline};
 use rpc_core::driver::DatagramSocket;
@@ -406,7 +407,7 @@ impl Machines {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Machine>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.all.lock()
     }
 }
 

@@ -5,11 +5,12 @@ use std::fmt;
 use std::future::pending;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{Archive, Keys, Listing, Memory, Reply, Target};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, SharedKey};
 
@@ -63,7 +64,7 @@ impl Bucket {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

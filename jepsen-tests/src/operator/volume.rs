@@ -5,12 +5,13 @@ pub(super) mod etcd;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
 use kv_server::folder::{DataFolder, DiskSpace, Volume};
 use kv_server::offline;
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::disk::{Disk, Files};
@@ -206,7 +207,7 @@ impl SimVolume {
     }
 
     fn tree(&self) -> MutexGuard<'_, Tree> {
-        self.tree.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tree.lock()
     }
 }
 

@@ -10,10 +10,11 @@ use std::fs;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use rpc_core::random::SeededRandom;
 
 use super::disk::{Image, Survival, VolatileDisk};
@@ -389,7 +390,7 @@ impl Heard {
         let hearing = lock(&self.state);
         let waiting = |hearing: &mut Hearing| !done(hearing) && hearing.violation.is_none();
         let waited = self.changed.wait_timeout_while(hearing, time, waiting);
-        let (hearing, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
+        let (hearing, timeout) = waited;
         drop(hearing);
         !timeout.timed_out()
     }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::Client;
 use kv_server::server::Server;
+use parking_lot::Mutex;
 use raft_node::NodeConfig;
-use raft_node::disk::locked;
 use raft_node::disk::sim::SimDisk;
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::peer::Peer;
@@ -66,7 +66,7 @@ impl Nodes {
 
     pub(super) fn start(&self, node: u64) {
         let runtime = self.world.start(node);
-        locked(&self.runtimes).insert(node, runtime.clone());
+        self.runtimes.lock().insert(node, runtime.clone());
         let mut config =
             NodeConfig::new(node, self.members.iter().map(|id| (*id, address(*id).to_string())).collect());
         config.log.entries = self.log_entries;
@@ -74,11 +74,11 @@ impl Nodes {
 
         let nodes = self.clone();
         runtime.clone().spawn("node", async move {
-            let started = |server| drop(locked(&nodes.processes).insert(node, Ok(server)));
+            let started = |server| drop(nodes.processes.lock().insert(node, Ok(server)));
             match Arc::clone(&nodes.machines[&node]).run(runtime, config, started).await {
                 // A task of the node cannot end that node.
                 Ok(()) => drop(nodes.clock.clone().spawn("restart", async move { nodes.restart(node) })),
-                Err(reason) => drop(locked(&nodes.processes).insert(node, Err(reason))),
+                Err(reason) => drop(nodes.processes.lock().insert(node, Err(reason))),
             }
         });
     }
@@ -87,7 +87,7 @@ impl Nodes {
     pub(super) fn crash(&self, node: u64) {
         self.world.crash(node);
         self.machines[&node].volume.crash();
-        locked(&self.processes).remove(&node);
+        self.processes.lock().remove(&node);
     }
 
     pub(super) fn restart(&self, node: u64) {
@@ -102,12 +102,12 @@ impl Nodes {
 
     /// Returns and forgets the damage for which a node has set its data aside.
     pub(super) fn take_given_up(&self, node: u64) -> Vec<String> {
-        std::mem::take(&mut locked(&self.machines[&node].given_up))
+        std::mem::take(&mut self.machines[&node].given_up.lock())
     }
 
     /// Returns a running node.
     pub(super) fn server(&self, node: u64) -> Result<Server, String> {
-        let process = locked(&self.processes).get(&node).cloned();
+        let process = self.processes.lock().get(&node).cloned();
         process
             .unwrap_or_else(|| Err("it has not started".to_owned()))
             .map_err(|why| format!("node {node}: {why}"))
@@ -115,11 +115,11 @@ impl Nodes {
 
     /// Returns the deadline of a step on the clock of a node.
     pub(super) fn deadline(&self, node: u64) -> Instant {
-        locked(&self.runtimes)[&node].now() + PATIENCE
+        self.runtimes.lock()[&node].now() + PATIENCE
     }
 
     pub(super) fn has_ended(&self, node: u64) -> bool {
-        locked(&self.processes).get(&node).is_some_and(Result::is_err)
+        self.processes.lock().get(&node).is_some_and(Result::is_err)
     }
 
     pub(super) fn serves(&self, node: u64) -> bool {

@@ -2,14 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Arc, Mutex};
 
 use kv_server::folder::Orders;
 use kv_server::server::{Options, Server, ServerConfig, StartError};
 use kv_server::startup::{AfterDamage, End, Notice, StartupConfig, Surroundings};
+use parking_lot::Mutex;
 use raft_node::NodeConfig;
-use raft_node::disk::locked;
 use raft_node::offline::Founder;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::names::Resolver;
@@ -84,7 +84,7 @@ impl Machine {
             Err(error) => return Err(error.to_string()),
         };
         match end {
-            End::Restart => locked(&self.given_up).push(damage),
+            End::Restart => self.given_up.lock().push(damage),
             end => return Err(format!("{end:?}")),
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! Records which node leads when.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::Role;
+use parking_lot::Mutex;
 use rpc_core::peer::Peer;
 
 use crate::chronicle::{NodeState, Span};
@@ -31,8 +31,7 @@ pub(super) async fn during<C: Cluster, T>(
         _ = polls, if cluster.terms().is_none() => unreachable!("a cluster has nodes, and polls never end"),
     };
 
-    let terms =
-        cluster.terms().unwrap_or_else(|| polled.into_inner().unwrap_or_else(PoisonError::into_inner));
+    let terms = cluster.terms().unwrap_or_else(|| polled.into_inner());
     let spans = terms.0.into_iter().map(|((term, node), time)| Span {
         node,
         state: NodeState::Leader,
@@ -49,7 +48,7 @@ async fn poll<C: Cluster>(cluster: &C, admin: &Peer, node: u64, terms: &Mutex<Te
         if let Ok(status) = status(cluster, admin, node).await
             && status.role == Role::Leader
         {
-            terms.lock().unwrap_or_else(PoisonError::into_inner).record(status.term, node, clock.now());
+            terms.lock().record(status.term, node, clock.now());
         }
         clock.sleep(PAUSE).await;
     }

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::server::{Server, ServerConfig};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::machine::HistoryLimits;
@@ -406,7 +407,7 @@ impl Sites {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

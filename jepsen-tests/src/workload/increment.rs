@@ -5,13 +5,13 @@ mod bounds;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use kv_client::api::{At, KeyRange, KvError, Resolved, Transaction, Wanted, WriteReply};
 use kv_client::{Refusal, Token, WriteError};
+use parking_lot::Mutex;
 
 use super::Worker;
 
@@ -61,7 +61,7 @@ async fn write(mut worker: Worker, counters: &[Counter]) {
         let is_committed = match sent.increment(both[1].key.clone(), 1).await {
             Ok(counted) => {
                 for (counter, value) in both.iter().zip(counted.values) {
-                    if !counter.answered.lock().unwrap_or_else(PoisonError::into_inner).insert(value) {
+                    if !counter.answered.lock().insert(value) {
                         worker
                             .recorder
                             .contradiction(format!("two increments of {} got {value}", counter.key));

@@ -2,12 +2,13 @@
 //! unknown outcome, since a run can end at any time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kv_client::api::{Consistency, Expect, KeyRange, RangeRequest, Resolved, Txn};
 use kv_client::{Client, Outcome, Reason, Token};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::switch::UserChange;
@@ -417,7 +418,7 @@ impl Recorder {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Change of one key.

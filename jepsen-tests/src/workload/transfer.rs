@@ -4,7 +4,7 @@
 //! sleep, some wait for a key and for another flow, and some are cancelled.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use kv_client::flows::{
     BallotsClient, Decision, Flow, FlowOutcome, Flows, Kind, Once, Party, Receipts, Resource, Settings,
     StepError, serve_ballots,
 };
+use parking_lot::Mutex;
 use rpc_core::random::SeededRandom;
 use rpc_core::rpc::codec;
 use rpc_core::runtime::Runtime;
@@ -270,7 +271,7 @@ impl Bank {
     /// Returns a number that is another one in each attempt.
     async fn draw(&self, limit: u64) -> i64 {
         let (drawn, pause) = {
-            let mut random = self.random.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut random = self.random.lock();
             (random.below(limit), random.below(DRAW_TIME_MAX))
         };
         self.clock.sleep(Duration::from_millis(pause)).await;
@@ -281,7 +282,7 @@ impl Bank {
     /// still, and may lose its lease. In another one, only this step does.
     async fn block(&self) {
         let (blocks, time) = {
-            let mut random = self.random.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut random = self.random.lock();
             (random.below(BLOCKED_ONE_IN) == 0, TTL * random.between(10, 200) as u32 / 100)
         };
         if !blocks || self.clock.now() + time >= self.end.time() {

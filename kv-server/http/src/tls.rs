@@ -8,9 +8,10 @@ pub(crate) mod tls_rules;
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use kv_x509::{Certificate, Refusal, provider};
+use parking_lot::RwLock;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::{ClientHello, ResolvesServerCert};
@@ -42,6 +43,10 @@ pub enum TlsError {
 /// Certificate with which a port serves. A new one counts for new connections.
 #[derive(Debug)]
 pub struct ServedCertificate(RwLock<Arc<CertifiedKey>>);
+
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for ServedCertificate {}
+impl std::panic::RefUnwindSafe for ServedCertificate {}
 
 impl Tls {
     /// Checks that a port can serve with the certificate and the key.
@@ -121,20 +126,20 @@ impl ServedCertificate {
     /// As [`Tls::check`]. The port serves with the earlier ones then.
     pub fn replace(&self, tls: &Tls) -> Result<(), TlsError> {
         let pair = Arc::new(tls.pair()?);
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = pair;
+        *self.0.write() = pair;
         Ok(())
     }
 
     /// Returns the time at which the certificate or one of its issuers expires, in seconds since 1970.
     pub(crate) fn expiry(&self) -> Option<u64> {
-        let served = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let served = self.0.read();
         served.cert.iter().filter_map(|der| Some(Certificate::decode(der).ok()?.expiry())).min()
     }
 }
 
 impl ResolvesServerCert for ServedCertificate {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner)))
+        Some(Arc::clone(&self.0.read()))
     }
 }
 

@@ -11,11 +11,12 @@
 //! - While answers wait for memory or exceed it, readers that take nothing are evicted ([`Reader::evicted`]), as few as possible.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Notify, oneshot};
 
@@ -94,7 +95,7 @@ impl AnswerMemory {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger<Waiter>> {
-        self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.ledger.lock()
     }
 }
 

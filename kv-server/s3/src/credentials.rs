@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
+use parking_lot::Mutex;
 
 use crate::address::Address;
 use crate::environment::Environment;
@@ -110,7 +111,7 @@ impl RecordingProvider {
 
     pub(crate) fn secrets(&self) -> Vec<String> {
         let mut secrets = Vec::new();
-        for credential in self.recent.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for credential in self.recent.lock().iter() {
             secrets.push(credential.key_id.clone());
             secrets.push(credential.secret_key.clone());
             secrets.extend(credential.token.clone());
@@ -128,7 +129,7 @@ impl CredentialProvider for RecordingProvider {
     {
         Box::pin(async move {
             let credential = self.source.get_credential().await?;
-            let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut recent = self.recent.lock();
             if recent.first() != Some(&credential) {
                 recent.insert(0, Arc::clone(&credential));
                 recent.truncate(2);

@@ -24,7 +24,7 @@ pub mod sim;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -421,12 +421,6 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 /// Returns whether a read has failed as it does for a block that is damaged.
 fn is_bad_block(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
-}
-
-/// Locks a mutex, also after a panic under it. That has stopped the node, which may still be read.
-#[doc(hidden)]
-pub fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -15,9 +15,10 @@ mod tests;
 mod unsynced;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::Runtime;
 
@@ -27,7 +28,7 @@ use self::journaled::JournaledDisk;
 use self::journaled_handle::JournaledHandle;
 use self::store::{StoreState, TreeMap};
 pub use super::cut_point::CutPoint;
-use super::{Disk, Files, Space, Store, locked};
+use super::{Disk, Files, Space, Store};
 
 /// Settings of a simulated disk.
 #[derive(Clone, Copy, Debug)]
@@ -50,6 +51,10 @@ impl Default for SimDiskOptions {
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
+
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for SimDisk {}
+impl std::panic::RefUnwindSafe for SimDisk {}
 
 struct State {
     options: SimDiskOptions,
@@ -250,7 +255,7 @@ impl SimDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        locked(&self.state)
+        self.state.lock()
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::disk::locked;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::Target;
 use crate::plant;
@@ -47,7 +46,7 @@ pub(super) async fn call_followers(lifecycle: Arc<Lifecycle>, running: Running) 
         let missed = missed.map(|(follower, _)| follower.name.id);
         miss_counts = missed.map(|id| (id, miss_counts.get(&id).map_or(1, |count| count + 1))).collect();
         let unreached = miss_counts.iter().filter(|(_, count)| **count >= MISSES_UNTIL_UNREACHED);
-        *locked(&lifecycle.findings.unreached_voters) = unreached.map(|(id, _)| *id).collect();
+        *lifecycle.findings.unreached_voters.lock() = unreached.map(|(id, _)| *id).collect();
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::locked;
 use crate::host::StoredRows;
 use crate::lifecycle::Lifecycle;
 use crate::plant;
@@ -55,11 +54,11 @@ pub(super) async fn keep_scrubbing(lifecycle: Arc<Lifecycle>) {
     let mut last: Option<Pass> = decode_meta(&*lifecycle.disk.store, RECORD).unwrap_or_default();
     let mut tried_at = runtime.now();
     loop {
-        *locked(&lifecycle.findings.scrubbed_ms) = last.map(|pass| pass.ended_ms);
+        *lifecycle.findings.scrubbed_ms.lock() = last.map(|pass| pass.ended_ms);
         if !lifecycle.pause(CHECK_INTERVAL).await {
             return;
         }
-        let interval = locked(&lifecycle.scrub_interval).unwrap_or(INTERVAL_DEFAULT);
+        let interval = lifecycle.scrub_interval.lock().unwrap_or(INTERVAL_DEFAULT);
         // A pass that seems to be in the future proves nothing.
         let age =
             last.and_then(|pass| runtime.wall_ms().checked_sub(pass.begun_ms)).map(Duration::from_millis);

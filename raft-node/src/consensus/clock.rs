@@ -5,9 +5,9 @@
 //! ([`crate::state::head::StateHead::set_clock`]). A new leader continues from the time in the state once an
 //! entry of its own term is applied, so an election stops the clock.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use crate::state::head::CLOCK_STEP_MAX_MS;
@@ -41,7 +41,7 @@ impl ClusterClock {
         (applied_term, applied_ms): (Option<u64>, u64),
         allows_long_step: impl FnOnce() -> bool,
     ) -> u64 {
-        let mut last = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.reading.lock();
         let applied = Duration::from_millis(applied_ms);
         let time = match *last {
             Some(last) if last.term == term => {
@@ -60,7 +60,7 @@ impl ClusterClock {
     /// Returns a lower bound of the time by which the applied clock is behind, on any node. `index` is that of the last applied
     /// entry. The bound is as close as the calls are frequent.
     pub(crate) fn lag(&self, now: Instant, index: Option<u64>) -> Duration {
-        let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut applied = self.applied.lock();
         applied.take_if(|(seen, _)| *seen != index);
         let (_, since) = *applied.get_or_insert((index, now));
         (now - since).min(IDLE_TICK_INTERVAL)

@@ -12,13 +12,12 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{BootTime, Instant};
 use serde::{Deserialize, Serialize};
 
-use crate::disk::locked;
 use crate::outcome::Age;
 use crate::plant;
 
@@ -135,13 +134,13 @@ impl Freshness {
 
     /// Records that a leader is new to this node. Its election stands for a quorum until it can report one.
     pub(crate) fn set_elected(&self, now: BootTime) {
-        *locked(&self.elected_at) = Some(now);
+        *self.elected_at.lock() = Some(now);
     }
 
     /// Returns the time since a leader last had a quorum and heard this node. It serves the status, and no read.
     pub(crate) fn quorum_age(&self, now: BootTime) -> Option<Duration> {
         let reported = self.heard().back().map(|it| it.age(now));
-        let elected = locked(&self.elected_at).map(|at| now.since(at));
+        let elected = self.elected_at.lock().map(|at| now.since(at));
         reported.into_iter().chain(elected).min()
     }
 
@@ -151,7 +150,7 @@ impl Freshness {
     }
 
     fn heard(&self) -> MutexGuard<'_, VecDeque<Heard>> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 }
 

@@ -1,14 +1,13 @@
 //! Evidence of whether the cluster can rely on this node.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use super::{Lifecycle, Running, SILENCE_MAX};
-use crate::disk::locked;
 use crate::observe::status::{Condition, Election};
 use crate::plant;
 
@@ -35,15 +34,15 @@ impl Lifecycle {
             is_stop_unrecorded: self.findings.is_stop_unrecorded.load(Ordering::Relaxed),
             repair_count: self.host.damage().repair_count(),
             lost_version_count: self.host.lost_version_count() as u64,
-            scrubbed_ms: *locked(&self.findings.scrubbed_ms),
+            scrubbed_ms: *self.findings.scrubbed_ms.lock(),
             is_disk_full: self.space.shortage().is_some(),
             due_index: self.findings.due_index.load(Ordering::Relaxed),
-            unreached_voters: locked(&self.findings.unreached_voters).clone(),
+            unreached_voters: self.findings.unreached_voters.lock().clone(),
         }
     }
 
     pub(crate) fn note_leader(&self, term: u64, leader: u64) {
-        let mut elections = locked(&self.findings.elections);
+        let mut elections = self.findings.elections.lock();
         elections.entry(term).or_insert_with(|| (leader, self.runtime.now()));
         if elections.len() > ELECTIONS_MAX {
             elections.pop_first();
@@ -53,7 +52,7 @@ impl Lifecycle {
     /// Returns the last leaders that this process has seen, oldest first.
     pub(crate) fn elections(&self) -> Vec<Election> {
         let now = self.runtime.now();
-        let elections = locked(&self.findings.elections);
+        let elections = self.findings.elections.lock();
         elections.iter().map(|(&term, &(leader, at))| Election { term, leader, age: now - at }).collect()
     }
 

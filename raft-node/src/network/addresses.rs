@@ -4,7 +4,8 @@
 //! Each message names its target node and cluster. A wrong address therefore costs only time.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Members that were found at another address, by incarnation.
 #[derive(Debug, Default)]
@@ -76,6 +77,6 @@ impl Addresses {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u128, Moved>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -4,9 +4,9 @@
 //! for answers: to votes, heartbeats and transfers of the leadership. No promise or lease depends on the
 //! measurement ([`crate::consensus::lease`]), so members need not agree on it, and a wrong one costs only time.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use crate::config::ROUND_TRIP_DEFAULT;
@@ -30,7 +30,7 @@ impl Distance {
     /// Returns the round trip, or zero if the timers leave room for it. Calls `measure` unless there is a recent
     /// result.
     pub(super) fn round_trip(&self, now: Instant, measure: impl FnOnce() -> Duration) -> Duration {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = *self.0.lock();
         if let Some(last) = last
             && now < last.at + READING_LIFETIME
         {
@@ -38,7 +38,7 @@ impl Distance {
         }
         let measured = measure();
         let round_trip = if is_far(measured) { measured.min(ROUND_TRIP_MAX) } else { Duration::ZERO };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Reading { round_trip, at: now });
+        *self.0.lock() = Some(Reading { round_trip, at: now });
         round_trip
     }
 }

@@ -5,9 +5,9 @@
 //! time. If a faster member falls silent, a write waits for at most one pause.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
 
@@ -139,7 +139,7 @@ impl Pace {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Follower>> {
-        self.followers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.followers.lock()
     }
 }
 

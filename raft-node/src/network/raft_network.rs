@@ -8,8 +8,8 @@ use std::fmt;
 use std::future::{Future, poll_fn, ready};
 use std::mem;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::CallError;
 use serde::Serialize;
@@ -144,7 +145,7 @@ impl Line {
             commit: request.leader_commit.map(Into::into),
             entries: request.entries.into_iter().map(Into::into).collect(),
             known: self.network.known(),
-            stamp: *self.stamp.lock().unwrap_or_else(PoisonError::into_inner),
+            stamp: *self.stamp.lock(),
             memory: if position.is_none() { self.network.acknowledged() } else { MemberRecords::default() },
         };
         let sent = self.network.acks.send(term, self.network.runtime.boot_time());
@@ -157,7 +158,7 @@ impl Line {
         };
         let acks = &self.network.acks;
         let answer = answer.and_then(|Stamped(appended, stamp)| {
-            *self.stamp.lock().unwrap_or_else(PoisonError::into_inner) = Some(stamp);
+            *self.stamp.lock() = Some(stamp);
             if !matches!(appended, Appended::HigherVote(_)) {
                 acks.answered(member, sent);
             }

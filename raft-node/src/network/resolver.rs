@@ -6,9 +6,10 @@ use std::fmt;
 use std::future::ready;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::{can_reach, canonical, names};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use tokio::sync::Notify;
@@ -241,7 +242,7 @@ impl LookupTask {
 
 impl Table {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Name>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 
     /// Returns the addresses of `name` that the socket can reach, at least one. IPv4 comes first, because a
@@ -384,15 +385,15 @@ mod tests {
         let answers = Arc::new(Mutex::new(vec![]));
         let lookup = {
             let answers = Arc::clone(&answers);
-            move |_: &str| Ok(answers.lock().unwrap().clone())
+            move |_: &str| Ok(answers.lock().clone())
         };
         with_names("0.0.0.0:1", lookup, async |names, runtime| {
             let soon = runtime.now() + RETRY_INTERVAL / 2;
             assert_eq!(known(&names, &runtime, "late:7", soon).await, None);
             let (first, second) = ("192.0.2.1:7".parse().unwrap(), "192.0.2.2:7".parse().unwrap());
-            *answers.lock().unwrap() = vec![first];
+            *answers.lock() = vec![first];
             assert_eq!(found(&names, &runtime, "late:7").await, Some(first.to_string()));
-            *answers.lock().unwrap() = vec![second];
+            *answers.lock() = vec![second];
             let moved = async {
                 while names.resolve("late:7") != Some(second) {
                     names.unanswered("late:7", first);

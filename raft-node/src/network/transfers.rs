@@ -1,9 +1,9 @@
 //! Snapshots that this node sends to members: their progress, and the log entries that are needed after them.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 
 /// Newest snapshot that this node sent to each member, by the member's id.
@@ -84,7 +84,7 @@ impl Transfers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Transfer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -5,9 +5,9 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 pub use raft_types::TraceStep;
 use rpc_core::rpc::meta::Trace;
 use rpc_core::rpc::scope;
@@ -73,7 +73,7 @@ impl Spans {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Span>> {
-        self.ended.lock().unwrap_or_else(PoisonError::into_inner)
+        self.ended.lock()
     }
 }
 

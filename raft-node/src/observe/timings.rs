@@ -5,15 +5,14 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::minute::{Durations, Summary};
-use crate::disk::locked;
 
 /// Number of syncs, of commits and of traced writes that are remembered.
 const KEPT_MAX: usize = 1_024;
@@ -83,12 +82,12 @@ impl Timings {
     /// Records a stage that ends now.
     pub(crate) fn record(&self, stage: Stage, begun: Instant) {
         let now = self.runtime.now();
-        locked(&self.recent).stages[stage as usize].record(now, now - begun);
+        self.recent.lock().stages[stage as usize].record(now, now - begun);
     }
 
     /// Records a sync that has made the entries before `end` durable.
     pub(crate) fn synced(&self, end: u64, begun: Instant, now: Instant) {
-        let mut recent = locked(&self.recent);
+        let mut recent = self.recent.lock();
         recent.stages[Stage::Sync as usize].record(now, now - begun);
         remember(&mut recent.synced, Progress { end, at: now });
     }
@@ -96,7 +95,7 @@ impl Timings {
     /// Records that the entries before `end` are committed.
     pub(crate) fn committed(&self, end: u64) {
         let at = self.runtime.now();
-        remember(&mut locked(&self.recent).committed, Progress { end, at });
+        remember(&mut self.recent.lock().committed, Progress { end, at });
     }
 
     /// Records the answer to a proposal of the call whose handler is being polled.
@@ -106,19 +105,19 @@ impl Timings {
             && let Some(split) = self.split(index, begun)
         {
             let traced = TracedSplit { trace: trace.id, call: trace.span, split };
-            remember(&mut locked(&self.recent).traced, traced);
+            remember(&mut self.recent.lock().traced, traced);
         }
     }
 
     /// Returns the durations of a stage in the last minute.
     pub fn summary(&self, stage: Stage) -> Summary {
         let now = self.runtime.now();
-        locked(&self.recent).stages[stage as usize].summary(now)
+        self.recent.lock().stages[stage as usize].summary(now)
     }
 
     /// Returns the splits of a trace's writes.
     pub fn of_trace(&self, trace: u128) -> Vec<TracedSplit> {
-        locked(&self.recent).traced.iter().filter(|it| it.trace == trace).copied().collect()
+        self.recent.lock().traced.iter().filter(|it| it.trace == trace).copied().collect()
     }
 
     /// Returns the split of a write that this leader has just answered. If another thread has answered one in between,
@@ -129,7 +128,7 @@ impl Timings {
 
     fn split(&self, index: u64, begun: Instant) -> Option<Split> {
         let now = self.runtime.now();
-        let recent = locked(&self.recent);
+        let recent = self.recent.lock();
         // Progress from before the proposal concerns an entry that it has replaced.
         let passed = |stage: &VecDeque<Progress>| {
             stage.iter().find(|it| it.end > index && it.at >= begun).map(|it| it.at)

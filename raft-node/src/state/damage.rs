@@ -3,13 +3,11 @@
 //! A failed checksum is reported where it is computed, so a caller that drops the error cannot hide it.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::disk::locked;
 
 /// Maximum number of suspects that are known at once. Further ones are found again afterwards.
 pub(crate) const SUSPECTS_MAX: usize = 16_384;
@@ -102,25 +100,25 @@ impl DamageReports {
     }
 
     pub(crate) fn has_reports(&self) -> bool {
-        locked(&self.state).has_reports()
+        self.state.lock().has_reports()
     }
 
     pub(crate) fn suspects(&self) -> Vec<Suspect> {
-        locked(&self.state).suspects.iter().cloned().collect()
+        self.state.lock().suspects.iter().cloned().collect()
     }
 
     pub(crate) fn fatal(&self) -> Option<String> {
-        locked(&self.state).fatal.clone()
+        self.state.lock().fatal.clone()
     }
 
     /// Returns whether the last round of repairs has met a row of which the other members have only damaged copies. They
     /// could not send a whole state then.
     pub(crate) fn is_widespread(&self) -> bool {
-        locked(&self.state).is_widespread
+        self.state.lock().is_widespread
     }
 
     pub(crate) fn set_widespread(&self, is_widespread: bool) {
-        locked(&self.state).is_widespread = is_widespread;
+        self.state.lock().is_widespread = is_widespread;
     }
 
     /// Removes a suspect that is intact or gone.
@@ -136,7 +134,7 @@ impl DamageReports {
     /// Waits for such a request, and returns its index.
     pub(crate) async fn purge_asked(&self) -> u64 {
         self.wait_until(|state| state.purge.is_some()).await;
-        locked(&self.state).purge.take().unwrap_or_default()
+        self.state.lock().purge.take().unwrap_or_default()
     }
 
     /// Asks for a compaction of the history that drops the lost versions.
@@ -147,11 +145,11 @@ impl DamageReports {
     /// Waits for such a request.
     pub(crate) async fn compaction_asked(&self) {
         self.wait_until(|state| state.wants_compaction).await;
-        locked(&self.state).wants_compaction = false;
+        self.state.lock().wants_compaction = false;
     }
 
     pub(crate) fn has_repairer(&self) -> bool {
-        locked(&self.state).has_repairer
+        self.state.lock().has_repairer
     }
 
     pub(crate) fn set_repairer(&self, has_repairer: bool) {
@@ -165,15 +163,15 @@ impl DamageReports {
     }
 
     pub(crate) fn count_repairs(&self, count: u64) {
-        locked(&self.state).repair_count += count;
+        self.state.lock().repair_count += count;
     }
 
     pub(crate) fn repair_count(&self) -> u64 {
-        locked(&self.state).repair_count
+        self.state.lock().repair_count
     }
 
     fn change(&self, change: impl FnOnce(&mut State)) {
-        change(&mut locked(&self.state));
+        change(&mut self.state.lock());
         self.changed.notify_waiters();
     }
 
@@ -181,7 +179,7 @@ impl DamageReports {
         loop {
             // Created before the check, so that a change in between is not missed.
             let changed = self.changed.notified();
-            if is_reached(&locked(&self.state)) {
+            if is_reached(&self.state.lock()) {
                 return;
             }
             changed.await;

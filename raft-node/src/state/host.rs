@@ -65,7 +65,7 @@ use self::view::View;
 pub use self::waiting::history::{Compacted, RowChange};
 pub use self::waiting::ranges::{RangeIndex, RowRange};
 use self::waiting::watchers::WatchId;
-use crate::disk::{Disk, locked};
+use crate::disk::Disk;
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
 use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
@@ -517,7 +517,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the times that the saves of the state took.
     pub(crate) fn save_times(&self) -> Histogram {
-        locked(&self.core.save_times).clone()
+        self.core.save_times.lock().clone()
     }
 
     /// Returns whether earlier states can be read.
@@ -556,7 +556,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Returns the total time in which entries had to wait for bulk removals.
     pub(crate) fn settling_time(&self) -> Duration {
-        *locked(&self.core.settling_time)
+        *self.core.settling_time.lock()
     }
 
     /// Returns the watermark of the state.
@@ -568,7 +568,7 @@ impl<S: StateMachine> Host<S> {
     pub fn wait_applied(&self, index: u64) -> impl Future<Output = Result<(), WaitError>> + Send + use<S> {
         // A round first updates the watermark and then wakes the waiters. A call between these steps sees the
         // new watermark.
-        let mut waiters = locked(&self.core.waiters);
+        let mut waiters = self.core.waiters.lock();
         let waiting = (self.applied().index() < Some(index)).then(|| waiters.add(index, WAITERS_MAX));
         async move {
             let Some(applied) = waiting else { return Ok(()) };
@@ -578,7 +578,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Saves all applied changes. Does not wait for a sync of the disk.
     pub(crate) fn save(&self) -> io::Result<()> {
-        self.core.save(&mut locked(&self.core.sessions))
+        self.core.save(&mut self.core.sessions.lock())
     }
 
     /// Writes a copy of the index for the next start, unless there are unsaved changes or it takes until
@@ -606,18 +606,18 @@ impl<S: StateMachine> Host<S> {
     /// [changes](Self::changes) and finds none will not miss any. Returns `None` if [`WATCHES_MAX`] watches
     /// are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
-        let (watch_id, woken) = locked(&self.core.watchers).add(rows, revision, WATCHES_MAX)?;
+        let (watch_id, woken) = self.core.watchers.lock().add(rows, revision, WATCHES_MAX)?;
         Some(Watch { core: &self.core, watch_id, woken })
     }
 
     /// Wakes every watch, so that it checks whether it can continue.
     pub(crate) fn wake_watches(&self) {
-        locked(&self.core.watchers).wake_all();
+        self.core.watchers.lock().wake_all();
     }
 
     /// Returns the hashes of the state at the end of the latest rounds.
     pub(crate) fn marks(&self) -> Vec<Mark> {
-        locked(&self.core.marks).all()
+        self.core.marks.lock().all()
     }
 
     /// Returns the id of the cluster, once [`crate::command::Command::Found`] has been applied.
@@ -643,7 +643,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Calls `look` with the session table. Rounds wait for `look`, so keep it short and call this rarely.
     pub(crate) fn look_at_sessions<R>(&self, look: impl FnOnce(&Sessions) -> R) -> R {
-        look(&locked(&self.core.sessions))
+        look(&self.core.sessions.lock())
     }
 
     /// Returns the last applied membership.
@@ -704,7 +704,7 @@ impl Watch<'_> {
         let woken = tokio::select! {
             biased;
             woken = &mut self.woken => woken.ok(),
-            () = end => locked(&self.core.watchers).remove(&self.watch_id),
+            () = end => self.core.watchers.lock().remove(&self.watch_id),
         };
         // The watch may have been woken just before it was removed.
         woken.or_else(|| self.woken.try_recv().ok()).unwrap_or(0)
@@ -713,7 +713,7 @@ impl Watch<'_> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        locked(&self.core.watchers).remove(&self.watch_id);
+        self.core.watchers.lock().remove(&self.watch_id);
     }
 }
 

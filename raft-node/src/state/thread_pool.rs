@@ -4,12 +4,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use rpc_core::runtime::Runtime;
 use tokio::sync::oneshot;
-
-use crate::disk::locked;
 
 /// Threads that take jobs in the order of their arrival. The callers limit the number of jobs that wait.
 pub(crate) struct ThreadPool {
@@ -56,7 +55,7 @@ impl ThreadPool {
     }
 
     fn submit(&self, job: Job) {
-        let mut queue = locked(&self.queue);
+        let mut queue = self.queue.lock();
         if let Some(thread) = queue.idle.pop() {
             drop(queue);
             // If the thread has ended with its node, the job is dropped, which its caller notices.
@@ -86,7 +85,7 @@ impl Worker {
     fn next_job(&self) -> oneshot::Receiver<Job> {
         let (sender, job) = oneshot::channel();
         if let Some(queue) = self.0.upgrade() {
-            let mut queue = locked(&queue);
+            let mut queue = queue.lock();
             match queue.jobs.pop_front() {
                 Some(job) => drop(sender.send(job)),
                 None => queue.idle.push(sender),
@@ -99,7 +98,7 @@ impl Worker {
 impl Drop for Worker {
     fn drop(&mut self) {
         let Some(queue) = self.0.upgrade() else { return };
-        let mut queue = locked(&queue);
+        let mut queue = queue.lock();
         queue.thread_count -= 1;
         // Without a thread, these jobs would wait for ever.
         let orphans = if queue.thread_count == 0 { std::mem::take(&mut queue.jobs) } else { VecDeque::new() };

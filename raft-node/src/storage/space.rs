@@ -1,12 +1,12 @@
 //! Space on the disk of a node. While it is below the reserve, the node refuses writes.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use super::delete_pace::DeletePace;
-use crate::disk::{Disk, Space, locked};
+use crate::disk::{Disk, Space};
 
 /// Space on a disk at the last check.
 pub(crate) struct DiskSpace {
@@ -25,7 +25,7 @@ impl DiskSpace {
 
     /// Returns the space at the last check, if it was below the reserve.
     pub(crate) fn shortage(&self) -> Option<Space> {
-        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shortage.lock()
     }
 
     /// Returns the space if it is below the reserve, so that a write of `size` bytes must be refused. Checks
@@ -41,7 +41,7 @@ impl DiskSpace {
     pub(crate) fn admits_delete(&self, now: Instant) -> bool {
         // Without the store's estimates, which change with each delete.
         let Ok(space) = self.disk.files.space() else { return true };
-        locked(&self.deletes).admit(now, space.free.min(space.reserve()))
+        self.deletes.lock().admit(now, space.free.min(space.reserve()))
     }
 
     /// Returns whether more than half of the reserve is used now.
@@ -59,7 +59,7 @@ impl DiskSpace {
                 None
             }
         };
-        let mut before = self.shortage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut before = self.shortage.lock();
         match (*before, shortage) {
             (None, Some(Space { free, .. })) => {
                 tracing::error!(

@@ -86,6 +86,7 @@ struct Inner {
 }
 
 impl Inner {
+    /// This is a mutex of `std`, because its poison tells the driver of a panic.
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -44,9 +44,10 @@ pub mod set;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core_calls::peer::Peer;
 use rpc_core_calls::rpc::registry::NameCollision;
 use rpc_core_calls::rpc::{CallError, Ctx, Never};
@@ -310,7 +311,7 @@ impl Peers for Gossip {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn moment(&self) -> Moment {

@@ -2,7 +2,9 @@
 //! instead.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Id of a method on the wire: FNV-1a (32 bits) of its full name, with the two highest bits cleared so that
 /// it is four bytes as a varint. A peer cannot be built with two names that have the same id.
@@ -25,6 +27,10 @@ pub struct Path {
     /// Cache shared by all clones of this path.
     known: Arc<Mutex<Known>>,
 }
+
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for Path {}
+impl std::panic::RefUnwindSafe for Path {}
 
 /// Cache of earlier look-ups at a path, with at most [`NAMES_MAX`] of each kind.
 #[derive(Default)]
@@ -85,7 +91,7 @@ impl Path {
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 
     fn is_name_of(&self, name: &str, method: &str) -> bool {

@@ -18,9 +18,11 @@ pub mod sweep;
 mod trace;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::capacity::{Capacity, CapacityHits};
 pub use self::network::SimSocket;
@@ -47,6 +49,10 @@ pub struct World {
     _end: Arc<End>,
 }
 
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for World {}
+impl std::panic::RefUnwindSafe for World {}
+
 /// Breaks the reference cycle between the world and its tasks, which hold runtimes of the world.
 struct End(Arc<Shared>);
 
@@ -71,7 +77,7 @@ struct State {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn crash(&self, node: NodeNumber) {

@@ -2,11 +2,12 @@
 //! standard output contains only the verdict.
 
 use std::io::IsTerminal;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use jepsen_tests::workload::Recorder;
+use parking_lot::Mutex;
 use rpc_core::runtime::{Instant, Runtime};
 
 /// Interval between two updates of the bar.
@@ -62,7 +63,7 @@ impl Progress {
     /// Shows an event.
     pub(super) fn event(&self, event: &str) {
         let shared = &*self.shared;
-        event.clone_into(&mut shared.last.lock().unwrap_or_else(PoisonError::into_inner));
+        event.clone_into(&mut shared.last.lock());
         if shared.bar.is_none() {
             let seconds = (shared.runtime.now() - shared.started).as_secs_f64();
             eprintln!("{seconds:>8.3} s  {event}  ({} operations)", shared.recorder.operations());
@@ -81,7 +82,7 @@ impl Progress {
         let Shared { runtime, started, recorder, time, bar, last } = &*self.shared;
         let Some(bar) = bar.as_ref().filter(|bar| !bar.is_finished()) else { return false };
         let elapsed = runtime.now() - *started;
-        let last = last.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last = last.lock().clone();
         bar.set_position(millis(elapsed.min(*time)));
         bar.set_message(format!(
             "{:.0} s  {} operations  {last}",

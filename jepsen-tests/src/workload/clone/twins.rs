@@ -7,9 +7,10 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::endpoint::{Datagram, Transmit};
 use rpc_core::peer::Peer;
@@ -112,7 +113,7 @@ impl Twin {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! lease and reads all others. The rest wait here, in order and at no cost.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum number of candidates of one client that wait for one name.
@@ -44,7 +45,7 @@ impl Lobbies {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Bytes, Lobby>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

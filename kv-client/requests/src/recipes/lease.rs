@@ -6,9 +6,10 @@
 //! for clocks that run at different rates.
 
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{BootTime, Runtime, Task};
 use tokio::select;
 use tokio::sync::Notify;
@@ -219,7 +220,7 @@ impl Shared {
     }
 
     fn countdown(&self) -> MutexGuard<'_, Countdown> {
-        self.countdown.lock().unwrap_or_else(PoisonError::into_inner)
+        self.countdown.lock()
     }
 }
 

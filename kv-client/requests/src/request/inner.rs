@@ -2,9 +2,10 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::can_reach;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
@@ -105,11 +106,11 @@ impl Inner {
     }
 
     pub(crate) fn router(&self) -> MutexGuard<'_, Router> {
-        self.router.lock().unwrap_or_else(PoisonError::into_inner)
+        self.router.lock()
     }
 
     pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 
     /// Returns any service of the node at `address`.
@@ -194,7 +195,7 @@ impl Inner {
     fn spawn_probe(self: &Arc<Self>, name: String, probe: Probe) {
         let named = (name, probe);
         {
-            let mut probes = self.probes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut probes = self.probes.lock();
             if probes.len() >= PROBES_MAX || probes.contains(&named) {
                 return;
             }
@@ -211,7 +212,7 @@ impl Inner {
                 runtime.sleep(SUSPICION).await;
             }
             if let Some(inner) = client.upgrade() {
-                inner.probes.lock().unwrap_or_else(PoisonError::into_inner).retain(|other| *other != named);
+                inner.probes.lock().retain(|other| *other != named);
             }
         });
     }

@@ -1,12 +1,13 @@
 //! Load: clients that send one request after the other.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use kv_client::{Client, Outcome, Reason};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::Instant;
 
@@ -138,7 +139,7 @@ impl Phase {
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.lock()
     }
 
     fn take_tally(&self) -> Tally {

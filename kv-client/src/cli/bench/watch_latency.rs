@@ -1,12 +1,13 @@
 //! Watches, and the time from the answer to a put until each watch of its key reports it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use kv_client::api::{Consistency, KeyRange, KvError, RangeRequest, WatchRequest};
 use kv_client::{Client, Reason, Refusal};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
@@ -118,7 +119,7 @@ impl WatchLatency {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Follows one range of keys until the process ends, or the watch is denied.

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client::api::{KvError, KvSessionsClient, Transaction, WriteOp};
@@ -13,6 +13,7 @@ use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
     TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
 };
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::endpoint;
@@ -149,19 +150,19 @@ impl Context {
     }
 
     fn in_doubt(&self) -> MutexGuard<'_, Vec<Token>> {
-        self.in_doubt.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_doubt.lock()
     }
 
     /// Sets the message for the case that a signal ends the command. It describes the unfinished operation,
     /// and what is done of it or how to continue it.
     pub(crate) fn set_unfinished(&self, sentence: String) {
-        *self.unfinished.lock().unwrap_or_else(PoisonError::into_inner) = Some(sentence);
+        *self.unfinished.lock() = Some(sentence);
     }
 
     /// Reports that a signal ended the command.
     pub(crate) fn tell_interrupted(&self, exit: Exit) -> Exit {
         let lines: Vec<_> = self.in_doubt().iter().map(|token| self.resolve_line(token)).collect();
-        let unfinished = self.unfinished.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let unfinished = self.unfinished.lock().take();
         let unfinished = unfinished.filter(|_| self.is_answered());
         let unfinished = unfinished.map(|sentence| format!("; {sentence}")).unwrap_or_default();
         match lines.len() {

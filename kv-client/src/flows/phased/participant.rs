@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::future::{Future, pending};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc_core::rpc::{Ctx, Never, Services};
 
 use super::ballot::{Ballot, BallotRecord, Ballots, Decision, Vote, ballots_services};
@@ -174,7 +175,7 @@ impl<R: Resource> Participant<R> {
     }
 
     fn ballot_lock(&self, id: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut ballot_locks = self.ballot_locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ballot_locks = self.ballot_locks.lock();
         ballot_locks.retain(|_, ballot_lock| Arc::strong_count(ballot_lock) > 1);
         Arc::clone(ballot_locks.entry(id.to_owned()).or_default())
     }

@@ -2,10 +2,10 @@
 //! long pause.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::Refusal;
@@ -56,6 +56,6 @@ impl Denials {
     }
 
     fn recent(&self) -> MutexGuard<'_, BTreeMap<Bounds, (Instant, Refusal)>> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent.lock()
     }
 }

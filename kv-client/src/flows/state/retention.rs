@@ -1,8 +1,8 @@
 //! Keys that the store removes after a stated time.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{BootTime, Runtime};
 
 use crate::api::{Attach, Performed};
@@ -61,7 +61,7 @@ impl Retention {
     }
 
     fn lease(&self) -> MutexGuard<'_, Option<Shared>> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lease.lock()
     }
 }
 

@@ -2,8 +2,9 @@
 //! nodes much less than one for each.
 
 use std::mem;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::Client;
@@ -85,7 +86,7 @@ impl Saves {
     }
 
     fn gathered(&self) -> MutexGuard<'_, Vec<Save>> {
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gathered.lock()
     }
 }
 

@@ -2,9 +2,10 @@
 //! few leases.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core::runtime::{BootTime, Runtime};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
@@ -51,7 +52,7 @@ impl Timers {
         }
         let end = (now_ms + time_ms) / SECOND_MS + 1;
         let second = {
-            let mut seconds = self.seconds.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut seconds = self.seconds.lock();
             seconds.retain(|end, _| *end > now_ms / SECOND_MS);
             Arc::clone(seconds.entry(end).or_default())
         };

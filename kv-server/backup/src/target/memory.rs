@@ -5,9 +5,9 @@ use std::fmt;
 use std::future::ready;
 use std::io;
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Listing, Object, Reply, Target};
 
@@ -21,12 +21,12 @@ pub struct Memory {
 impl Memory {
     /// Returns the objects by their names.
     pub fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
-        self.objects.lock().unwrap_or_else(PoisonError::into_inner)
+        self.objects.lock()
     }
 
     /// Returns the names of the objects whose download fails, as on a bad sector.
     pub fn unreadable(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unreadable.lock()
     }
 }
 

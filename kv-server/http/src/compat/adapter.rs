@@ -1,8 +1,8 @@
 //! [`Node`] over a client and the hooks of the [`Config`].
 
 use std::future::{pending, ready};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{Either, try_join_all};
@@ -21,6 +21,7 @@ use kv_port::{
     Answer, Commit, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View,
     WriteError, Written, now,
 };
+use parking_lot::Mutex;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 
@@ -91,7 +92,7 @@ impl<S: Store> Adapter<S> {
     }
 
     fn seen(&self) -> Option<Seen> {
-        *self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.seen.lock()
     }
 
     /// Returns the last view if it is not older than `age_max`.
@@ -122,7 +123,7 @@ impl<S: Store> Adapter<S> {
         };
         let view = View { cluster, id: status.id, term };
         let seen = Seen { asked, view, revision: status.revision };
-        *self.shared.seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(seen);
+        *self.shared.seen.lock() = Some(seen);
         Ok(view)
     }
 

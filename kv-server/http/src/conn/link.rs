@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use kv_port::answers::Reader;
+use parking_lot::Mutex;
 
 use crate::config::Access;
 use crate::memory::budget::{Budget, Charge, Full, Share};
@@ -79,7 +80,7 @@ impl Link {
     }
 
     pub(crate) fn set_http2_charge(&self, charge: Option<Charge>) {
-        *self.http2_charge.lock().unwrap_or_else(PoisonError::into_inner) = charge;
+        *self.http2_charge.lock() = charge;
     }
 
     pub(crate) fn has_logged_in(&self) -> bool {

@@ -6,9 +6,10 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum size in bytes of what is collected. Larger writes are not copied.
@@ -56,7 +57,7 @@ impl<T: AsyncWrite + Unpin> Outbox<T> {
 
 impl<T> Outbox<T> {
     fn lock(&self) -> MutexGuard<'_, Inner<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -139,7 +140,7 @@ mod tests {
 
     impl AsyncWrite for Recorded {
         fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-            let mut recorded = self.0.lock().unwrap();
+            let mut recorded = self.0.lock();
             if recorded.1 {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
@@ -174,7 +175,7 @@ mod tests {
             });
             outbox.run(connection).await.unwrap();
         });
-        assert_eq!(stream.0.lock().unwrap().0, [8, 4, COLLECTED_SIZE_MAX + 1, 3]);
+        assert_eq!(stream.0.lock().0, [8, 4, COLLECTED_SIZE_MAX + 1, 3]);
     }
 
     #[test]
@@ -187,7 +188,7 @@ mod tests {
                 writer.write_all(b"lost").await.unwrap();
                 std::future::pending::<()>().await;
             });
-            stream.0.lock().unwrap().1 = true;
+            stream.0.lock().1 = true;
             assert_eq!(outbox.run(connection).await.unwrap_err().kind(), io::ErrorKind::BrokenPipe);
         });
     }

@@ -1,12 +1,13 @@
 //! End of a stream whose client takes nothing of it. With HTTP/2, the connection and its other streams go on.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, stream};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
@@ -75,7 +76,7 @@ async fn end_if_stalled<T>(
 }
 
 fn lock<T>(state: &Mutex<State<T>>) -> MutexGuard<'_, State<T>> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock()
 }
 
 #[cfg(test)]

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use kv_port::answers::{AnswerMemory, Reader};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
 
@@ -217,7 +218,7 @@ impl Budget {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.0.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.ledger.lock()
     }
 }
 
@@ -299,7 +300,7 @@ impl Account {
     /// Keeps a charge until the end of the request.
     pub(crate) fn keep(&self, charge: Charge) {
         if charge.size > 0 {
-            self.charges.lock().unwrap_or_else(PoisonError::into_inner).push(charge);
+            self.charges.lock().push(charge);
         }
     }
 

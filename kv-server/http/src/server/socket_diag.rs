@@ -12,9 +12,9 @@
 
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::BufMut;
+use parking_lot::Mutex;
 use socket2::{Domain, Socket, Type};
 
 use crate::memory::sockets::Buffers;
@@ -63,7 +63,7 @@ impl SocketDiag {
     fn ask(&self, local: SocketAddr, peer: SocketAddr) -> io::Result<Buffers> {
         let mut answer = [0; 512];
         let size = {
-            let mut socket = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut socket = self.0.lock();
             socket.send(&request(local, peer))?;
             socket.read(&mut answer)?
         };

@@ -1,12 +1,12 @@
 //! Tasks and timers of hyper, from a [`Runtime`].
 
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{self, Duration};
 
 use futures_util::FutureExt;
 use hyper::rt::{Executor, Sleep, Timer};
+use parking_lot::Mutex;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 
 /// Executor and timer for hyper.
@@ -55,7 +55,7 @@ impl Future for Sleeping {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx)
+        self.0.get_mut().as_mut().poll(cx)
     }
 }
 

@@ -8,9 +8,10 @@ pub(crate) mod refusal_log;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, LazyLock, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock};
 
 use kv_x509::{Authorities, Certificate, Possession, Purpose, Refusal, Restrictions};
+use parking_lot::RwLock;
 use tokio_rustls::rustls::client::danger::HandshakeSignatureValid;
 use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -26,6 +27,9 @@ pub struct ClientAuthorities {
     restrictions: RwLock<Restrictions>,
     refusals: RefusalLog,
 }
+
+// Released versions had this from the locks of `std`.
+impl std::panic::RefUnwindSafe for ClientAuthorities {}
 
 /// Certificate that the client of a connection has shown. Its requests carry it as an extension.
 #[derive(Clone, Debug)]
@@ -54,14 +58,14 @@ impl ClientAuthorities {
     /// As [`ClientAuthorities::new`]. The earlier authorities remain then.
     pub fn replace(&self, file: &[u8]) -> Result<(), String> {
         let trusted = Arc::new(authorities(file)?);
-        *self.trusted.write().unwrap_or_else(PoisonError::into_inner) = trusted;
+        *self.trusted.write() = trusted;
         Ok(())
     }
 
     /// Refuses some certificates of these authorities on new connections.
     #[doc(hidden)]
     pub fn restrict(&self, restrictions: Restrictions) {
-        *self.restrictions.write().unwrap_or_else(PoisonError::into_inner) = restrictions;
+        *self.restrictions.write() = restrictions;
     }
 
     /// Judges the certificate that a client has shown, followed by those of its issuers, at a time in
@@ -76,7 +80,7 @@ impl ClientAuthorities {
 
     fn verify(&self, chain: &[CertificateDer<'_>], wall_ms: u64) -> Result<Certificate, Refusal> {
         let leaf = self.trusted().verify(chain, Purpose::Client, wall_ms)?.leaf;
-        self.restrictions.read().unwrap_or_else(PoisonError::into_inner).check(&leaf, chain)?;
+        self.restrictions.read().check(&leaf, chain)?;
         Ok(leaf)
     }
 
@@ -100,7 +104,7 @@ impl ClientAuthorities {
     }
 
     pub(crate) fn trusted(&self) -> Arc<Authorities> {
-        Arc::clone(&self.trusted.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.trusted.read())
     }
 }
 

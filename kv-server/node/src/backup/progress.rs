@@ -1,10 +1,10 @@
 //! Status of the uploader and the verifier, for operators.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kv_backup::Series;
 use kv_client_protocol::api::BackupStatus;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 
 /// State that the backups have.
@@ -160,6 +160,6 @@ impl Progress {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

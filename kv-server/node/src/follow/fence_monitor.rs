@@ -3,9 +3,9 @@
 //! A stopped etcd cannot say whether it was unfenced and written to. So each node watches it without a break, from the last
 //! time that it confirmed the fence. A node that was stopped, paused or cut off since then knows nothing.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 
 /// Watch of one node.
@@ -58,7 +58,7 @@ impl FenceMonitor {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Unbroken>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Clients for sources.
 
 use std::io;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use kv_client_protocol::api::{SourceConfig, SourceKind};
 use kv_port::source::{Pair, Source};
+use parking_lot::Mutex;
 use raft_node::resolver::KnownAddresses;
 use rpc_core::driver::DatagramSocket;
 use rpc_core::peer::Peer;
@@ -54,7 +55,7 @@ impl Links {
     /// # Errors
     /// Fails with a sentence if the configuration is not valid.
     pub(super) fn to(&self, config: &SourceConfig, pair: Pair) -> Result<Arc<dyn Source>, String> {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         let source = match kept.iter().position(|known| known.config == *config && known.pair == pair) {
             Some(index) => kept.remove(index).source,
             None => self.create(config, pair)?,
@@ -66,7 +67,7 @@ impl Links {
 
     /// Closes the connections, and forgets the secrets.
     pub(super) fn close(&self) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.kept.lock().clear();
     }
 
     fn create(&self, config: &SourceConfig, pair: Pair) -> Result<Arc<dyn Source>, String> {

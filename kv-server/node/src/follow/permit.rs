@@ -4,10 +4,10 @@
 //! under way. So the right is not a part of that state: only a process that was there at the order has it. The
 //! state only records that it was used, so that the next leader does not use it again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use kv_client_protocol::api::FollowPhase;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 
 /// Last time at which the node was current, and no switch had begun.
@@ -33,7 +33,7 @@ impl FencePermit {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

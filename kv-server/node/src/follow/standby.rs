@@ -1,8 +1,8 @@
 //! One node of a cluster that may follow a source: its state for operators, and the conditions of its reads.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use kv_client_protocol::api::{
     FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby,
 };
 use kv_port::source::{Head, Pair, Presence, Source, SourceError};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::disk::Files;
 use raft_node::machine::VersionsRead;
@@ -374,7 +375,7 @@ impl Follow {
     }
 
     fn lock_gauge(&self) -> MutexGuard<'_, (u128, Gauge)> {
-        self.gauge.lock().unwrap_or_else(PoisonError::into_inner)
+        self.gauge.lock()
     }
 }
 

@@ -5,6 +5,8 @@ use raft_node::machine::RowVisitor;
 use rpc_core::random::SeededRandom;
 
 use super::levels::*;
+use raft_node::machine::RowsRead;
+
 use super::*;
 
 mod bulk;

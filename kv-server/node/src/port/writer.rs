@@ -4,13 +4,14 @@
 //! session after its admission, and is settled even if its client leaves. It is repeated during an election,
 //! because etcd's clients expect that.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use kv_client_protocol::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
 use kv_client_requests::Token;
 use kv_client_requests::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
 use kv_port::{Error, RequestContext, WriteError};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
 
@@ -109,7 +110,7 @@ impl Writer {
     }
 
     fn sessions(&self) -> MutexGuard<'_, Sessions> {
-        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sessions.lock()
     }
 }
 
@@ -221,7 +222,7 @@ impl Write<'_> {
     }
 
     fn sequence_guard(&self) -> MutexGuard<'_, Option<SequenceGuard>> {
-        self.sequence_guard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sequence_guard.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Quotas by prefix, and their use at this replica. They are settings of the node, not a part of the state.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raft_node::Node;
 use rpc_core::runtime::Instant;
 
@@ -51,7 +52,7 @@ pub(crate) struct ActiveQuota {
 impl ActiveQuota {
     /// Returns whether a refusal should be logged now, and notes that it is.
     pub(crate) fn take_warning(&self, now: Instant) -> bool {
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned_at = self.warned_at.lock();
         let is_due = warned_at.is_none_or(|at| now >= at + WARNING_PAUSE);
         if is_due {
             *warned_at = Some(now);
@@ -80,7 +81,7 @@ impl PrefixQuotas {
         let has_any = !quotas.is_empty();
         quotas.sort_by(|a, b| a.prefix.cmp(&b.prefix));
 
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.all.lock();
         let activate = |quota: PrefixQuota| {
             // The writes in flight count against the new limits too.
             let old = all.iter().find(|old| old.quota.prefix == quota.prefix);
@@ -100,7 +101,7 @@ impl PrefixQuotas {
     }
 
     pub(crate) fn all(&self) -> Arc<[ActiveQuota]> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.all.lock().clone()
     }
 
     /// Returns the use of a quota. It walks the keys only for a new prefix, and after a start or a snapshot.

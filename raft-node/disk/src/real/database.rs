@@ -10,14 +10,15 @@ pub(super) mod sled_files;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 
 use self::engine::Engine;
 use self::reclaiming::{Footprint, Goal, Plan, Plans};
-use super::super::{ValueSpace, damaged, is_out_of_descriptors, locked, seal, unseal};
+use super::super::{ValueSpace, damaged, is_out_of_descriptors, seal, unseal};
 use super::journal::journal_files::{JournalFiles, Kind, Reader};
 use super::rows::memory::Memory;
 use super::rows::pack::Stored;
@@ -72,7 +73,7 @@ impl Database {
         let (_, format) = database.saved()?;
         let references =
             if format < Format::Values { References::default() } else { database.count_references()? };
-        locked(&database.usage).references = Some(references);
+        database.usage.lock().references = Some(references);
         database.measure()?;
         Ok(database)
     }
@@ -102,7 +103,7 @@ impl Database {
 
     /// Lets items of `tree` share rows, from the next save on.
     pub(super) fn pack(&self, tree: &str, packing: Packing) {
-        let mut packed = locked(&self.packed);
+        let mut packed = self.packed.lock();
         if packed.get(tree).is_none_or(|known| known.format < packing.format) {
             packed.insert(tree.to_owned(), packing);
         }
@@ -124,8 +125,8 @@ impl Database {
         if self.is_damaged.swap(false, Ordering::Relaxed) {
             renewal::renew_open(&self.engine)?;
             // Both have handles of the old database.
-            locked(&self.tables).clear();
-            *locked(&self.plans) = Plans::default();
+            self.tables.lock().clear();
+            *self.plans.lock() = Plans::default();
         }
         Ok(())
     }
@@ -134,7 +135,7 @@ impl Database {
     /// rows. sled preserves a prefix of its operations, so after a crash the number is present only if
     /// everything before it is.
     pub(super) fn save(&self, memory: &Memory, number: u64) -> io::Result<Format> {
-        let (usage, packed) = (&mut *locked(&self.usage), locked(&self.packed).clone());
+        let (usage, packed) = (&mut *self.usage.lock(), self.packed.lock().clone());
         let (before, was) = self.saved()?;
         assert!(before <= number, "group {number} is saved after group {before}");
         let format = packed.values().map(|packing| packing.format).fold(was, Format::max);
@@ -146,8 +147,8 @@ impl Database {
         for (name, changes) in &memory.trees {
             if changes.removed.is_all() {
                 let table = self.table(name)?;
-                locked(&self.tables).remove(name);
-                *locked(&self.plans) = Plans::default();
+                self.tables.lock().remove(name);
+                *self.plans.lock() = Plans::default();
                 self.engine.run(|db| table.remove(db, usage))?;
             }
             if !changes.removed.is_all() || !changes.items.is_empty() {
@@ -165,7 +166,7 @@ impl Database {
 
     /// Returns the space of the journal files to which rows refer.
     pub(super) fn footprint(&self) -> io::Result<Footprint> {
-        let usage = locked(&self.usage);
+        let usage = self.usage.lock();
         let references =
             usage.references.as_ref().ok_or_else(|| io::Error::other("the last save has failed"))?;
         Footprint::of(&self.journal, references)
@@ -173,18 +174,18 @@ impl Database {
 
     /// Chooses the journal files to empty. Call it after a save.
     pub(super) fn plan_reclaiming(&self, goal: Goal) -> io::Result<()> {
-        let usage = locked(&self.usage);
+        let usage = self.usage.lock();
         let references = usage.references.as_ref().expect("a save counts the references");
         let tables = self.all_tables()?;
-        *locked(&self.plans).of(goal) =
+        *self.plans.lock().of(goal) =
             self.engine.run(|_| Plan::new(goal, tables, &self.journal, references))?;
         Ok(())
     }
 
     /// Makes the next step of that plan, and makes it durable. Returns false if there was none.
     pub(super) fn reclaim_next(&self, goal: Goal) -> io::Result<bool> {
-        let mut usage = locked(&self.usage);
-        let mut plans = locked(&self.plans);
+        let mut usage = self.usage.lock();
+        let mut plans = self.plans.lock();
         let plan = plans.of(goal);
         if plan.is_done() {
             return Ok(false);
@@ -195,18 +196,18 @@ impl Database {
 
     /// Measures how the journal files are used.
     pub(super) fn measure(&self) -> io::Result<()> {
-        let used = locked(&self.usage).references.as_ref().map_or(0, References::length);
+        let used = self.usage.lock().references.as_ref().map_or(0, References::length);
         // The active file and the next one are always there.
         let needed = used + 2 * self.journal.file_size;
         let unused = self.journal.sizes()?.values().sum::<u64>().saturating_sub(needed);
-        let is_reclaiming = !locked(&self.plans).of(Goal::Defragment).is_done();
-        *locked(&self.value_space) = ValueSpace { used, unused, is_reclaiming };
+        let is_reclaiming = !self.plans.lock().of(Goal::Defragment).is_done();
+        *self.value_space.lock() = ValueSpace { used, unused, is_reclaiming };
         Ok(())
     }
 
     /// Returns the journal files of this kind to which no row refers, except for those that are `needed`.
     pub(super) fn unused_files(&self, kind: Kind, needed: &BTreeSet<u32>) -> Vec<u32> {
-        let usage = locked(&self.usage);
+        let usage = self.usage.lock();
         let is_unused = |file: &u32| usage.references.as_ref().is_some_and(|it| !it.contains(*file));
         self.journal
             .numbers(kind)
@@ -239,7 +240,7 @@ impl Database {
 
     /// Counts the next rows. Returns whether there may be more.
     pub(super) fn count_rows(&self) -> io::Result<bool> {
-        let mut usage = locked(&self.usage);
+        let mut usage = self.usage.lock();
         self.engine.run(|db| usage.count(db))?;
         self.rows_size.store(usage.size().unwrap_or(UNKNOWN), Ordering::Relaxed);
         Ok(usage.size().is_none())
@@ -293,7 +294,7 @@ impl Database {
     }
 
     fn table(&self, name: &str) -> io::Result<Table> {
-        let mut tables = locked(&self.tables);
+        let mut tables = self.tables.lock();
         if let Some(table) = tables.get(name) {
             return Ok(table.clone());
         }

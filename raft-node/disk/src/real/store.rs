@@ -12,9 +12,10 @@ mod syncer;
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, RwLock};
+use std::sync::{Arc, RwLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc_core::runtime::BoxFuture;
 
 use self::group::{Group, replay};
@@ -23,7 +24,7 @@ use self::readers::Readers;
 use self::sync_gate::SyncGate;
 use self::syncer::{FROZEN_TIME_MAX, Frozen, Purpose, Syncer};
 use super::super::{
-    LOG_PIECES_TREE, LOG_TREE, LogSource, ScrubbedFile, Store, StoreChange, ValueSpace, check_item, locked,
+    LOG_PIECES_TREE, LOG_TREE, LogSource, ScrubbedFile, Store, StoreChange, ValueSpace, check_item,
 };
 use super::database::Database;
 use super::database::engine::Engine;
@@ -48,7 +49,8 @@ const STALLED_GROUP_SIZE_MAX: usize = 4 * GROUP_SIZE_MAX;
 pub(super) struct JournaledStore {
     layers: Arc<Layers>,
     /// Locked during a sync.
-    syncer: Arc<Mutex<Syncer>>,
+    /// Its poison fails the store after a panic.
+    syncer: Arc<std::sync::Mutex<Syncer>>,
     gate: Arc<SyncGate>,
     /// Save that the next sync starts, although the active file is not full.
     due_save: Arc<Mutex<Option<Purpose>>>,
@@ -113,13 +115,19 @@ impl JournaledStore {
         };
         let layers =
             Arc::new(Layers { unsaved: RwLock::new(unsaved), database, readers: Readers::default() });
-        let syncer = Arc::new(Mutex::new(Syncer::new(Arc::clone(&layers), scheduler, journal, mark, frozen)));
+        let syncer = Arc::new(std::sync::Mutex::new(Syncer::new(
+            Arc::clone(&layers),
+            scheduler,
+            journal,
+            mark,
+            frozen,
+        )));
         Ok(Self { layers, syncer, gate: Arc::default(), due_save: Arc::default() })
     }
 
     fn sync_now(&self) -> io::Result<()> {
         self.with_syncer(|syncer| {
-            let due = locked(&self.due_save).take();
+            let due = self.due_save.lock().take();
             match due {
                 Some(purpose) => syncer.save_early(purpose),
                 None => syncer.sync(),
@@ -128,7 +136,7 @@ impl JournaledStore {
     }
 
     fn request_save(&self, purpose: Purpose) {
-        let mut due = locked(&self.due_save);
+        let mut due = self.due_save.lock();
         *due = (*due).max(Some(purpose));
     }
 
@@ -253,7 +261,7 @@ impl Store for JournaledStore {
 
     fn value_space(&self) -> io::Result<ValueSpace> {
         self.layers.database.engine.check()?;
-        Ok(*locked(&self.layers.database.value_space))
+        Ok(*self.layers.database.value_space.lock())
     }
 
     fn spare(&self) -> u64 {

@@ -3,10 +3,10 @@
 
 use std::io;
 use std::ops::Bound;
-use std::sync::MutexGuard;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::{SimDisk, SimDiskOptions, State};

@@ -10,17 +10,18 @@ mod scheduler;
 mod tests;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 use rpc_core::random::SeededRandom;
 
 use self::medium::{Fault, Medium, Process};
 use self::scheduler::SimScheduler;
 use super::files::FilesState;
 use super::store::TreeMap;
-use crate::{Store, locked, real};
+use crate::{Store, real};
 
 /// Sizes of a page in bytes: one sector, so that small values fill their files, or that of a real disk.
 const PAGE_SIZES: [u64; 3] = [512, 512, 4_096];
@@ -86,7 +87,7 @@ impl JournaledDisk {
     /// Cuts the power. Syncs and saves take no time here, so one of them may run first, and is interrupted.
     pub(super) fn crash(&mut self) {
         if let Some(opened) = &self.opened {
-            let choice = locked(&self.medium).random.below(3);
+            let choice = self.medium.lock().random.below(3);
             match choice {
                 0 => self.interrupt(SYNC_STEPS, || drop(opened.sync())),
                 1 => self.interrupt(SAVE_STEPS, || opened.scheduler.run_job()),
@@ -94,43 +95,43 @@ impl JournaledDisk {
             }
         }
         self.end_process();
-        locked(&self.medium).lose_power();
+        self.medium.lock().lose_power();
     }
 
     /// Runs `work`, and stops the process after fewer than `steps_max` steps.
     fn interrupt(&self, steps_max: u64, work: impl FnOnce()) {
-        let mut medium = locked(&self.medium);
+        let mut medium = self.medium.lock();
         let last = medium.random.below(steps_max);
         let count = AtomicU64::new(0);
         medium.trigger =
             Some(Arc::new(move |_| (count.fetch_add(1, Ordering::Relaxed) == last).then_some(Fault::Stop)));
         drop(medium);
         work();
-        locked(&self.medium).trigger = None;
+        self.medium.lock().trigger = None;
     }
 
     fn end_process(&mut self) {
         // This comes first, because a store that is dropped finishes its save.
-        locked(&self.medium).end_process();
+        self.medium.lock().end_process();
         self.opened = None;
     }
 
     /// Loses everything.
     pub(super) fn wipe(&mut self) {
         self.end_process();
-        let random = locked(&self.medium).random.fork();
+        let random = self.medium.lock().random.fork();
         *self = Self::new(random);
     }
 
     /// Returns another disk with the same contents, all of them durable.
     pub(super) fn copy(&self) -> Self {
-        let medium = Arc::new(Mutex::new(locked(&self.medium).copy()));
+        let medium = Arc::new(Mutex::new(self.medium.lock().copy()));
         Self { medium, file_size: self.file_size, opened: None }
     }
 
     /// Lets `change` reach the files behind the back of the store.
     pub(super) fn change_files(&self, change: impl FnOnce(&mut FilesState)) {
-        change(&mut locked(&self.medium).files);
+        change(&mut self.medium.lock().files);
     }
 
     /// Lets `change` replace values, and makes the new ones durable.
@@ -152,7 +153,7 @@ impl JournaledDisk {
     /// # Panics
     /// If the files exceed it.
     pub(super) fn assert_bound(&self, live_size: u64) {
-        let medium = locked(&self.medium);
+        let medium = self.medium.lock();
         // A group here can be many times as large as a file should be.
         let sizes = medium.files.names.values().map(|file| medium.files.contents[file].bytes.len() as u64);
         let largest = sizes.fold(self.file_size, u64::max);
@@ -166,6 +167,6 @@ impl JournaledDisk {
 
     /// Returns the number of operations on the files and the database so far.
     pub(super) fn step_count(&self) -> u64 {
-        locked(&self.medium).step_count
+        self.medium.lock().step_count
     }
 }

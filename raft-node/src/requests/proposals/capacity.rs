@@ -7,10 +7,11 @@
 //! A small write waits for all large ones that are in the log before it. So while there are small writes, large
 //! ones get half of the room.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -159,7 +160,7 @@ impl Capacity {
     }
 
     fn lock(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 }
 
@@ -224,15 +225,15 @@ mod tests {
     fn senders_wait_from_a_quarter_on_and_what_comes_all_the_same_is_refused_at_the_limit() {
         let (world, reported) = (World::new(1), Arc::new(Mutex::new(Vec::new())));
         let (capacity, telling) = (capacity(&world), Arc::clone(&reported));
-        capacity.on_full(move |waiting| telling.lock().unwrap().push(waiting));
+        capacity.on_full(move |waiting| telling.lock().push(waiting));
         let mut held: Vec<_> = (0..8).map(|_| capacity.admit(MIB).unwrap()).collect();
         assert_eq!(capacity.admit(1).err(), Some(NodeRefusal::Busy));
         held.truncate(2);
-        assert_eq!(*reported.lock().unwrap(), [Waiting::All]);
+        assert_eq!(*reported.lock(), [Waiting::All]);
         capacity.set_backlog(true);
         held.pop();
         capacity.set_backlog(false);
-        assert_eq!(*reported.lock().unwrap(), [Waiting::All, Waiting::Clients, Waiting::None]);
+        assert_eq!(*reported.lock(), [Waiting::All, Waiting::Clients, Waiting::None]);
         assert!(!capacity.is_empty());
         held.pop();
         assert!(capacity.is_empty());

@@ -7,11 +7,12 @@ use std::collections::VecDeque;
 use std::io;
 use std::mem;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::type_config::alias::EntryOf;
+use parking_lot::Mutex;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::cut::Cuts;
@@ -25,7 +26,7 @@ use super::waiting::watchers::Watchers;
 use super::writer::Writer;
 use super::{Applied, HostConfig};
 use crate::command::Reply;
-use crate::disk::{Disk, join, locked};
+use crate::disk::{Disk, join};
 use crate::machine::StateMachine;
 use crate::observe::measure::Histogram;
 use crate::observe::timings::Timings;
@@ -138,7 +139,7 @@ impl Core {
     /// Returns whether a round of `count` entries with `size` bytes of commands probably takes less time than its way to
     /// another thread and back.
     pub(super) fn is_quick(&self, count: usize, size: usize) -> bool {
-        if count > QUICK_COUNT_MAX || size > QUICK_SIZE_MAX || self.sessions.try_lock().is_err() {
+        if count > QUICK_COUNT_MAX || size > QUICK_SIZE_MAX || self.sessions.try_lock().is_none() {
             return false;
         }
         // A save may wait for a snapshot that is being read from the disk.
@@ -154,7 +155,7 @@ impl Core {
             self.settle_step()?;
             // Unlike a task that wakes itself, this lets the runtime poll its sockets and timers after each step.
             tokio::task::yield_now().await;
-            *locked(&self.settling_time) += self.runtime.now() - begun;
+            *self.settling_time.lock() += self.runtime.now() - begun;
         }
         Ok(())
     }
@@ -177,7 +178,7 @@ impl Core {
         &self,
         change: impl FnOnce(&mut Replica, &mut Sessions) -> io::Result<T>,
     ) -> io::Result<T> {
-        let (mut sessions, mut replica) = (locked(&self.sessions), self.replica_mut());
+        let (mut sessions, mut replica) = (self.sessions.lock(), self.replica_mut());
         let Applied { revision: before, log_id: last_before, .. } = replica.applied;
         replica.check()?;
         replica.is_torn = true;
@@ -193,7 +194,7 @@ impl Core {
         drop(replica);
         assert!(before <= applied.revision, "the state goes back from revision {before} to {applied:?}");
         if let Some(index) = applied.index().filter(|_| applied.log_id != last_before && is_comparable) {
-            locked(&self.marks).add(index, applied.state_hash);
+            self.marks.lock().add(index, applied.state_hash);
         }
         self.wake(before);
         if is_full { self.save(&mut sessions) } else { Ok(()) }.map(|()| changed)
@@ -201,7 +202,7 @@ impl Core {
 
     /// Writes the changes since the last save, in one write. Readers continue in the meantime.
     pub(super) fn save(&self, sessions: &mut Sessions) -> io::Result<()> {
-        let (mut cuts, replica) = (locked(&self.cuts), self.replica());
+        let (mut cuts, replica) = (self.cuts.lock(), self.replica());
         replica.check()?;
         if replica.unsaved_count == 0 {
             return Ok(());
@@ -236,7 +237,7 @@ impl Core {
         if saves_notes {
             replica.notes.set_saved();
         }
-        locked(&self.save_times).record(self.runtime.now() - begun);
+        self.save_times.lock().record(self.runtime.now() - begun);
         Ok(())
     }
 
@@ -246,8 +247,8 @@ impl Core {
         last: Option<LogId>,
         Loaded { replica: mut new, sessions: table, has_index }: Loaded,
     ) -> io::Result<()> {
-        let (mut sessions, revision) = (locked(&self.sessions), new.applied.revision);
-        locked(&self.cuts).clear();
+        let (mut sessions, revision) = (self.sessions.lock(), new.applied.revision);
+        self.cuts.lock().clear();
         let mut replica = self.replica_mut();
         assert!(replica.head.last_applied == last, "an entry was applied while a snapshot was installed");
         if !has_index {
@@ -285,8 +286,8 @@ impl Core {
     /// revision `before`. Readers already see the changes, so a watch that starts now finds them.
     fn wake(&self, before: u64) {
         let index = self.summary().applied.index();
-        index.inspect(|index| locked(&self.waiters).wake(*index));
-        let (mut watchers, replica) = (locked(&self.watchers), self.replica());
+        index.inspect(|index| self.waiters.lock().wake(*index));
+        let (mut watchers, replica) = (self.watchers.lock(), self.replica());
         if replica.head.timeline.is_some_and(|timeline| timeline.oldest > before) {
             // Some of the changes are already forgotten.
             watchers.wake_all();

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::core::Core;
 use super::export::{ExportCursor, ExportedRow};
-use crate::disk::locked;
 
 /// Rows of the state machine at one revision, without history and sessions. The export ends when this is dropped.
 #[doc(hidden)]
@@ -22,7 +21,7 @@ impl Export {
     /// lacks a part of the last entry.
     pub(super) fn begin(core: &Arc<Core>) -> io::Result<Option<Self>> {
         // No entry is applied while the sessions are locked.
-        let mut sessions = locked(&core.sessions);
+        let mut sessions = core.sessions.lock();
         core.replica().check()?;
         if core.is_unsettled() {
             return Ok(None);
@@ -31,7 +30,7 @@ impl Export {
         let cursor = ExportCursor::new(&core.replica());
         let revision = core.replica().head.revision();
         let index = core.replica().applied.index().unwrap_or_default();
-        let id = locked(&core.cuts).add_export(cursor);
+        let id = core.cuts.lock().add_export(cursor);
         drop(sessions);
         Ok(Some(Self { core: Arc::clone(core), id, index, revision }))
     }
@@ -62,7 +61,7 @@ impl Export {
 
     /// Ends the export if it needs a version that was given up instead of being repaired.
     fn skip_lost(&self) {
-        let mut cuts = locked(&self.core.cuts);
+        let mut cuts = self.core.cuts.lock();
         let Some(cursor) = cuts.exports.get_mut(&self.id) else { return };
         let replica = self.core.replica();
         if !replica.lost.iter().all(|(name, stand_in)| cursor.skip_lost(name, stand_in)) {
@@ -77,7 +76,7 @@ impl Export {
     /// Fails with `Interrupted` if the state was replaced, or the reader fell too far behind the writes; otherwise
     /// with the error of the disk.
     pub fn next_rows(&mut self) -> io::Result<Option<Vec<ExportedRow>>> {
-        match locked(&self.core.cuts).exports.get_mut(&self.id) {
+        match self.core.cuts.lock().exports.get_mut(&self.id) {
             Some(cursor) => cursor.chunk(),
             None => {
                 let lost = "the state was replaced, or overwritten faster than it could be read";
@@ -89,7 +88,7 @@ impl Export {
 
 impl Drop for Export {
     fn drop(&mut self) {
-        locked(&self.core.cuts).exports.remove(&self.id);
+        self.core.cuts.lock().exports.remove(&self.id);
     }
 }
 

@@ -9,7 +9,6 @@ use raft_types::Lineage;
 use super::Host;
 use super::forget::FORGOTTEN_PER_TICK;
 use crate::config::CONFIGURED_ID_MAX;
-use crate::disk::locked;
 use crate::machine::StateMachine;
 use crate::state::registry::{Registration, Registry};
 use crate::types::{LogId, Member, StoredMembership};
@@ -80,7 +79,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Reads all rows and compares them with the state hash. Returns the number of rows.
     pub(crate) fn verify_rows(&self) -> io::Result<u64> {
-        let sessions = locked(&self.core.sessions);
+        let sessions = self.core.sessions.lock();
         self.core.replica().verify(&sessions)
     }
 }

@@ -21,6 +21,7 @@ use crate::observe::timings::Stage;
 use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
 
+#[doc(hidden)]
 impl<S: StateMachine> RaftStateMachine<TypeConfig> for Host<S> {
     type SnapshotData = SnapshotSource;
     type SnapshotBuilder = SnapshotBuilder;
@@ -143,6 +144,7 @@ async fn present(snapshots: &Arc<Snapshots>) -> io::Result<SnapshotOf<TypeConfig
 /// Builds snapshots. The state is saved first, so the log up to it may be purged.
 pub struct SnapshotBuilder(Arc<Snapshots>);
 
+#[doc(hidden)]
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     type SnapshotData = SnapshotSource;
 

@@ -3,11 +3,12 @@
 mod expiry;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc_core::rpc::retry::Backoff;
 
 use self::expiry::Expiry;
@@ -15,7 +16,7 @@ use super::core::Core;
 use super::cut::Cut;
 use super::held_export::Export;
 use super::replica::Replica;
-use crate::disk::{Files, Space, locked};
+use crate::disk::{Files, Space};
 use crate::plant;
 use crate::snapshot::{
     self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotName, SnapshotReader, SnapshotWriter, breathe,
@@ -58,9 +59,9 @@ impl Snapshots {
     /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be
     /// purged after a snapshot, and then the state on the disk must not depend on it.
     pub(crate) fn cut(self: &Arc<Self>) -> io::Result<HeldCut> {
-        let mut sessions = locked(&self.core.sessions);
+        let mut sessions = self.core.sessions.lock();
         self.core.save(&mut sessions)?;
-        let (mut cuts, replica) = (locked(&self.core.cuts), self.core.replica());
+        let (mut cuts, replica) = (self.core.cuts.lock(), self.core.replica());
         Ok(HeldCut {
             snapshots: Arc::clone(self),
             id: cuts.begin(&replica.tree),
@@ -123,7 +124,7 @@ impl Snapshots {
     /// Gives up the newest file if a check has failed, so that another one is written.
     fn forget_damaged(&self) {
         if let Some((_, file)) = self.current_since(None).filter(|(_, file)| file.is_damaged()) {
-            *locked(&self.current) = None;
+            *self.current.lock() = None;
             self.core.damage.note_repair(&format!("the snapshot {}", file.offer().name), "the state");
         }
     }
@@ -150,7 +151,7 @@ impl Snapshots {
         // Any other name could refer to another file.
         SnapshotName::parse(name).ok_or(io::ErrorKind::NotFound)?;
         let bytes = self.core.disk.files.read(name, offset, length)?;
-        locked(&self.expiry).note_read(name, offset, bytes.len(), self.core.runtime.now());
+        self.expiry.lock().note_read(name, offset, bytes.len(), self.core.runtime.now());
         Ok(bytes)
     }
 
@@ -164,8 +165,7 @@ impl Snapshots {
         let files = &*self.core.disk.files;
         let listed = expiry::list(files)?;
         let applied = self.core.replica().applied.index();
-        let unused =
-            locked(&self.expiry).take_unused(&listed, applied, is_disk_full, self.core.runtime.now());
+        let unused = self.expiry.lock().take_unused(&listed, applied, is_disk_full, self.core.runtime.now());
         for name in unused {
             files.remove(&name)?;
         }
@@ -191,7 +191,7 @@ impl Snapshots {
     pub(super) async fn install(&self, file: SnapshotFile) -> io::Result<()> {
         let files = &self.core.disk.files;
         let file = if file.lies_in(files) { file } else { file.copy_to(files).await? };
-        locked(&self.expiry).add(file.clone(), self.core.runtime.now());
+        self.expiry.lock().add(file.clone(), self.core.runtime.now());
         let head = self.load(file.clone().into()).await;
         self.installed.store(0, Ordering::Relaxed);
         self.set_current(head?, file)
@@ -226,20 +226,20 @@ impl Snapshots {
 
     /// Returns the newest file that this process wrote or installed, if it contains the entry at `index`.
     fn current_since(&self, index: Option<u64>) -> Option<Current> {
-        let current = locked(&self.current);
+        let current = self.current.lock();
         let (head, name) =
             current.as_ref().filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)?;
-        let file = locked(&self.expiry).open(name, self.core.runtime.now())?;
+        let file = self.expiry.lock().open(name, self.core.runtime.now())?;
         Some((head.clone(), file))
     }
 
     fn set_current(&self, head: StateHead, file: SnapshotFile) -> io::Result<()> {
-        let mut current = locked(&self.current);
+        let mut current = self.current.lock();
         // A newer state may have been installed while this one was being written.
         if current.as_ref().is_none_or(|(newest, _)| newest.last_applied <= head.last_applied) {
             *current = Some((head, file.offer().name.clone()));
         }
-        locked(&self.expiry).add(file.clone(), self.core.runtime.now());
+        self.expiry.lock().add(file.clone(), self.core.runtime.now());
         drop(current);
         self.remove_unused(false)
     }
@@ -294,7 +294,7 @@ impl HeldCut {
                     "a snapshot must wait until the leader has dropped the damaged part of the history";
                 return Err(io::Error::new(io::ErrorKind::Interrupted, reason));
             }
-            let chunk = locked(&core.cuts).open.get_mut(&self.id).map(Cut::chunk);
+            let chunk = core.cuts.lock().open.get_mut(&self.id).map(Cut::chunk);
             if let Some(Err(error)) = chunk {
                 core.damage.recover_from(error).await?;
                 continue;
@@ -327,6 +327,6 @@ fn check_space(space: Space, size: u64) -> io::Result<()> {
 
 impl Drop for HeldCut {
     fn drop(&mut self) {
-        locked(&self.snapshots.core.cuts).open.remove(&self.id);
+        self.snapshots.core.cuts.lock().open.remove(&self.id);
     }
 }

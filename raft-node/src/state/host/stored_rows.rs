@@ -22,7 +22,7 @@ use super::rows::row::{
 };
 use super::rows::tree::Tree;
 use super::rows::version_row::{parts_of_key, version_key};
-use crate::disk::{Disk, locked};
+use crate::disk::Disk;
 use crate::state::damage::{Scanned, Suspect};
 use crate::state::head::StateHead;
 use crate::state::session::Sessions;
@@ -296,7 +296,7 @@ impl StoredRows {
     /// Runs `work` while no entry is applied, and the saved rows are those of the index.
     pub(super) fn while_unchanged<T>(&self, work: impl FnOnce(&Tree) -> io::Result<T>) -> io::Result<T> {
         let Owner::Host(core) = &self.0 else { return work(&self.tree()) };
-        let mut sessions = locked(&core.sessions);
+        let mut sessions = core.sessions.lock();
         core.save(&mut sessions)?;
         work(&self.tree())
     }

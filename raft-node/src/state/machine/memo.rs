@@ -4,13 +4,17 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::disk::locked;
+use parking_lot::Mutex;
 
 /// Derived values by name. The host drops them when a plain row changes, and may do so at any other time.
 #[derive(Debug, Default)]
 pub struct Memo(Mutex<Values>);
+
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for Memo {}
+impl std::panic::RefUnwindSafe for Memo {}
 
 type Values = BTreeMap<Box<[u8]>, Arc<dyn Any + Send + Sync>>;
 
@@ -26,12 +30,12 @@ impl Memo {
         derive: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<Arc<T>> {
         let Some(memo) = memo else { return derive().map(Arc::new) };
-        let known = locked(&memo.0).get(name).cloned();
+        let known = memo.0.lock().get(name).cloned();
         if let Some(Ok(value)) = known.map(Arc::downcast) {
             return Ok(value);
         }
         let value = Arc::new(derive()?);
-        let mut values = locked(&memo.0);
+        let mut values = memo.0.lock();
         if values.len() >= VALUES_MAX {
             values.clear();
         }

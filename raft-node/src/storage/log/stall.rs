@@ -11,12 +11,13 @@
 //! Such a node cannot save a new leader's vote, so `network::roles` remembers that leader for forwarded
 //! requests.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::config::SYNC_TIME_MAX;
-use crate::disk::{STALL_TIME, locked};
+use crate::disk::STALL_TIME;
 use crate::plant;
 
 /// Time between two calls of [`StallDetector::check`].
@@ -49,19 +50,19 @@ impl StallDetector {
 
     /// Returns for how long the disk has not completed a sync in time, if it is stalled.
     pub(crate) fn stalled_for(&self) -> Option<Duration> {
-        locked(&self.state).stalled_for
+        self.state.lock().stalled_for
     }
 
     /// Records that the writer starts to wait for the disk.
     pub(super) fn begin(&self) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.is_waiting = true;
         state.unchanged_for = Duration::ZERO;
     }
 
     /// Records that the sync has returned. The writer's remaining work counts as a new wait.
     pub(super) fn synced(&self) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.unchanged_for = Duration::ZERO;
         let was_overdue = self.is_blocked.swap(false, Ordering::Relaxed);
         if !was_overdue {
@@ -71,7 +72,7 @@ impl StallDetector {
 
     /// Records that the writer no longer waits for the disk.
     pub(super) fn end(&self) {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.is_waiting = false;
         state.unchanged_for = Duration::ZERO;
         self.is_blocked.store(false, Ordering::Relaxed);
@@ -79,7 +80,7 @@ impl StallDetector {
 
     /// Counts one [`CHECK_INTERVAL`]. Returns whether the disk needs a probe, because nothing else shows that it works.
     pub(super) fn check(&self, idle_time_max: Duration) -> bool {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         state.unchanged_for += CHECK_INTERVAL;
         if let Some(time) = &mut state.stalled_for {
             *time += CHECK_INTERVAL;

@@ -5,6 +5,7 @@ use futures_util::StreamExt;
 use openraft::EntryPayload;
 use openraft::LogId;
 use openraft::impls::leader_id_adv::LeaderId;
+use openraft::storage::{RaftLogReader, RaftLogStorage};
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::{World, sweep};
 
@@ -116,13 +117,13 @@ fn many_appends_share_a_sync_and_answers_keep_their_order() {
             let (log, order) = (log.clone(), Arc::clone(&order));
             waiting.push(runtime.spawn("caller", async move {
                 log.sync().await.unwrap();
-                order.lock().unwrap().push(index);
+                order.lock().push(index);
             }));
         }
         for task in waiting {
             task.await.unwrap();
         }
-        assert_eq!(*order.lock().unwrap(), (0..1_000).collect::<Vec<u64>>());
+        assert_eq!(*order.lock(), (0..1_000).collect::<Vec<u64>>());
     });
     assert!((1..=4).contains(&syncs.sync_count()), "{} syncs for 1,000 appends", syncs.sync_count());
 }
@@ -345,7 +346,7 @@ fn one_life(disk: &SimDisk, random: &mut SeededRandom, promised: Promised, seed:
     runtime.spawn("writer of the log", async move {
         let mut log = LogStore::open(opened, &handle).expect("the log opens after any crash");
         let found = describe(&log.try_get_log_entries(..).await.unwrap());
-        let mut state = shared.lock().unwrap().clone();
+        let mut state = shared.lock().clone();
         assert!(log.read_vote().await.unwrap() >= state.vote, "seed {seed}: a vote was forgotten");
         for (term, index, bytes) in &found {
             assert!(
@@ -387,7 +388,7 @@ fn one_life(disk: &SimDisk, random: &mut SeededRandom, promised: Promised, seed:
                         .map(|(index, (term, _))| log_id(*term, *index));
                     let purged = log.get_log_state().await.unwrap().last_purged_log_id;
                     state.entries.retain(|index, _| keep.is_some_and(|keep| *index <= keep.index));
-                    *shared.lock().unwrap() = state.clone();
+                    *shared.lock() = state.clone();
                     log.truncate_after(keep.max(purged)).await.unwrap();
                 }
                 2 if state.entries.len() > 10 => {
@@ -403,18 +404,18 @@ fn one_life(disk: &SimDisk, random: &mut SeededRandom, promised: Promised, seed:
                     let entries: Vec<_> =
                         (next..).zip(&sizes).map(|(index, size)| entry(term, index, *size)).collect();
                     state.asked.extend((next..).zip(&sizes).map(|(index, size)| (term, index, *size)));
-                    *shared.lock().unwrap() = state.clone();
+                    *shared.lock() = state.clone();
                     append(&mut log, entries).await.unwrap();
                     state.entries.extend((next..).zip(sizes.iter().map(|size| (term, *size))));
                 }
             }
-            *shared.lock().unwrap() = state.clone();
+            *shared.lock() = state.clone();
         }
     });
     let (observer, lifetime) = (world.observer(), Duration::from_micros(random.between(100, 30_000)));
     world.run(async move { observer.sleep(lifetime).await });
     world.crash(1);
-    kept.lock().unwrap().clone()
+    kept.lock().clone()
 }
 
 #[test]

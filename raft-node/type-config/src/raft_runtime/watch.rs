@@ -5,13 +5,13 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use openraft::rt::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::rt::{OptionalSend, OptionalSync};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use smallvec::SmallVec;
 
 /// Type of the channel for openraft's runtime trait.
@@ -65,7 +65,7 @@ impl<T> Shared<T> {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 
     fn version(&self) -> u64 {
@@ -266,7 +266,7 @@ mod tests {
             assert!(waits[number].as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         }
         sender.send(1).unwrap();
-        assert_eq!(*woken.lock().unwrap(), [3, 0, 4, 1, 2]);
+        assert_eq!(*woken.lock(), [3, 0, 4, 1, 2]);
     }
 
     #[test]
@@ -286,7 +286,7 @@ mod tests {
 
     impl Wake for Record {
         fn wake(self: Arc<Self>) {
-            self.woken.lock().unwrap().push(self.number);
+            self.woken.lock().push(self.number);
         }
     }
 }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rpc_core_runtime::{Instant, Runtime};
 
 /// Policy for retries, see [`Builder::retries`](crate::peer::Builder::retries).
@@ -131,6 +132,9 @@ pub struct Budget {
     filled: Mutex<Option<Instant>>,
 }
 
+// Released versions had this from the locks of `std`.
+impl std::panic::RefUnwindSafe for Budget {}
+
 const TOKEN: u64 = 1_000;
 
 impl Budget {
@@ -156,7 +160,7 @@ impl Budget {
     /// Takes one retry from the budget. Returns false if it is empty.
     pub(super) fn take(&self, now: Instant) -> bool {
         {
-            let mut filled = self.filled.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut filled = self.filled.lock();
             let since = now.saturating_since(filled.unwrap_or(now));
             let nanos = u64::try_from(since.as_nanos()).unwrap_or(u64::MAX);
             self.add(
@@ -190,7 +194,7 @@ impl Budgets {
 
     /// Returns the budget of the remote at `address`, which all its users share.
     pub(crate) fn of(&self, address: SocketAddr) -> Arc<Budget> {
-        let mut budgets = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut budgets = self.by_address.lock();
         if let Some(budget) = budgets.get(&address) {
             return Arc::clone(budget);
         }
@@ -231,7 +235,7 @@ mod tests {
         let remote = |port| SocketAddr::from(([127, 0, 0, 1], port));
         let held = budgets.of(remote(0));
         (1..3_000).for_each(|port| drop(budgets.of(remote(port))));
-        assert!(budgets.by_address.lock().unwrap().len() <= BUDGETS_MAX);
+        assert!(budgets.by_address.lock().len() <= BUDGETS_MAX);
         assert!(Arc::ptr_eq(&held, &budgets.of(remote(0))));
     }
 

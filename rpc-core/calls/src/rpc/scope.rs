@@ -9,11 +9,12 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
 use futures_util::future::Shared;
+use parking_lot::Mutex;
 use rpc_core_runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
@@ -85,7 +86,7 @@ impl Scope {
     /// Signals that the handler was stopped before its end, which cancels the calls made from it.
     pub(super) fn stop(&self) {
         let Some(stop) = &self.stopped else { return };
-        if let Some(sender) = stop.sender.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(sender) = stop.sender.lock().take() {
             let _ = sender.send(());
         }
     }

@@ -6,11 +6,12 @@ mod speak;
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core_runtime::{BoxFuture, Instant, Task};
 use rpc_core_transport::endpoint::CallId;
 use tokio::sync::Notify;
@@ -133,7 +134,7 @@ impl Session {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Registers the handles of a message from this side. Registers none of them if it fails.

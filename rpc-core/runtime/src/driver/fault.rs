@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::AddAssign;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::{Datagram, DatagramSocket, Transmit};
@@ -149,6 +150,10 @@ pub struct LinkFaults {
     state: Arc<Mutex<FaultState>>,
 }
 
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for LinkFaults {}
+impl std::panic::RefUnwindSafe for LinkFaults {}
+
 #[derive(Debug)]
 struct FaultState {
     random: SeededRandom,
@@ -210,7 +215,7 @@ impl LinkFaults {
     }
 
     fn lock(&self) -> MutexGuard<'_, FaultState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -250,7 +255,7 @@ impl<S: DatagramSocket> FaultySocket<S> {
         let (due, runtime) = (Arc::clone(&self.due), self.runtime.clone());
         self.runtime.spawn("delayed datagram", async move {
             runtime.sleep(delay).await;
-            let mut due = due.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut due = due.lock();
             due.datagrams.push(datagram);
             if let Some(waker) = due.waker.take() {
                 waker.wake();
@@ -266,7 +271,7 @@ impl<S: DatagramSocket> DatagramSocket for FaultySocket<S> {
 
     fn poll_recv(&self, cx: &mut Context<'_>, datagrams: &mut Vec<Datagram>) -> Poll<io::Result<()>> {
         {
-            let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut due = self.due.lock();
             datagrams.append(&mut due.datagrams);
             due.waker = Some(cx.waker().clone());
         }

@@ -3,10 +3,10 @@
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quinn_udp::{EcnCodepoint, RecvMeta, UdpSockRef, UdpSocketState};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -78,7 +78,7 @@ impl UdpSocket {
 
     /// Receives once: appends a batch, which is never empty. Returns whether more datagrams may be waiting.
     fn recv(&self, datagrams: &mut Vec<Datagram>) -> io::Result<bool> {
-        let mut buffers = self.buffers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buffers = self.buffers.lock();
         let mut metas = [RecvMeta::default(); BATCH_COUNT];
         let count = {
             let mut chunks = buffers.chunks_exact_mut(BUFFER_SIZE);
@@ -110,7 +110,7 @@ impl UdpSocket {
 
     /// Waits until the kernel's buffer has room for more datagrams.
     fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut full = self.full.lock();
         let socket = match full.take() {
             Some(socket) => socket,
             None => register(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?,
@@ -301,7 +301,7 @@ mod tests {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
         for _ in 0..3 {
             poll_fn(|cx| socket.poll_room(cx)).await.unwrap();
-            assert!(socket.full.lock().unwrap().is_none());
+            assert!(socket.full.lock().is_none());
         }
     }
 

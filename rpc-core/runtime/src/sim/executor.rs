@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+
+use parking_lot::Mutex;
 
 use super::arrival::{Arrival, Generation};
 use super::clock::{self, Clock};
@@ -168,8 +170,8 @@ pub(super) struct ReadyQueue {
 }
 
 impl ReadyQueue {
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Arc<TaskWaker>>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, VecDeque<Arc<TaskWaker>>> {
+        self.queue.lock()
     }
 }
 
@@ -199,8 +201,8 @@ impl TaskWaker {
         }
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, TaskState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, TaskState> {
+        self.state.lock()
     }
 }
 
@@ -208,7 +210,7 @@ impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         if !self.queued.swap(true, Ordering::Relaxed) {
             let queue = Arc::clone(&self.queue);
-            queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(self);
+            queue.lock().push_back(self);
         }
     }
 }

@@ -6,8 +6,10 @@
 use std::fmt;
 use std::iter::once;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{ClientKeys, KeyError, NodeKey, Security, SharedKey};
 
@@ -109,6 +111,10 @@ impl RingKeys {
 #[derive(Clone)]
 pub struct KeyRing(Arc<Shared>);
 
+// Released versions had these from the locks of `std`.
+impl std::panic::UnwindSafe for KeyRing {}
+impl std::panic::RefUnwindSafe for KeyRing {}
+
 struct Shared {
     keys: Mutex<RingKeys>,
     /// Number of replacements, which endpoints compare for each datagram.
@@ -152,7 +158,7 @@ impl KeyRing {
     }
 
     fn lock(&self) -> MutexGuard<'_, RingKeys> {
-        self.0.keys.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.keys.lock()
     }
 }
 

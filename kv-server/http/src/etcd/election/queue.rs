@@ -4,7 +4,7 @@
 //! `kv_client` ([`Candidates`], [`wait_until_first`]), with leases that the clients bring and renew.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use kv_client::api::{
 use kv_client::{QueueStore, Reason, Refusal, wait_until_first};
 use kv_port::Error;
 use kv_port::watch::Selection;
+use parking_lot::Mutex;
 
 use crate::etcd::call::{Identity, commit, identity};
 use crate::etcd::keys::kv;
@@ -121,13 +122,13 @@ struct Waiting<'a> {
 
 impl Waiting<'_> {
     fn note(&self, error: Error) -> Refusal {
-        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.clone());
+        *self.last_error.lock() = Some(error.clone());
         error.into()
     }
 
     /// Returns the error that has ended the wait with `refusal`.
     fn fault(&self, refusal: Refusal) -> Fault {
-        let error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let error = self.last_error.lock().take();
         error.map_or_else(|| Reason::Refused(refusal).into(), Fault::from)
     }
 }

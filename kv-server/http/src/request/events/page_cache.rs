@@ -6,13 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use kv_port::Error;
 use kv_port::watch::Page;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::SetOnce;
 
@@ -156,7 +157,7 @@ impl PageCache {
     }
 
     fn contents(&self) -> MutexGuard<'_, Contents> {
-        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contents.lock()
     }
 }
 

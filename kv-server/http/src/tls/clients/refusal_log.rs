@@ -2,9 +2,9 @@
 //! has a few lines in a minute. A flood with one reason hides no other one.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use kv_x509::Certificate;
+use parking_lot::Mutex;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// Lines of each reason.
@@ -22,7 +22,7 @@ struct Minute {
 impl RefusalLog {
     /// Counts a refusal. If it gets a line, returns the number of those before it that had none.
     pub(crate) fn admit(&self, reason: &'static str, wall_ms: u64) -> Option<u64> {
-        let mut reasons = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reasons = self.0.lock();
         let minute = reasons.entry(reason).or_default();
         if minute.number != wall_ms / 60_000 {
             minute.number = wall_ms / 60_000;

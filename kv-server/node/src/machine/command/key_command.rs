@@ -108,7 +108,7 @@ impl KeyCommand {
 
     /// Decodes a put or a cas, without a search for its fields by their names. The value shares the memory of
     /// `bytes`. Returns `None` for everything else.
-    fn decode_put_or_cas(bytes: &Bytes) -> Option<Self> {
+    pub(in crate::machine) fn decode_put_or_cas(bytes: &Bytes) -> Option<Self> {
         let value = |field: &[u8]| codec::byte_string(&bytes.slice_ref(field.strip_prefix(b"\x65value")?));
         if let Some(fields) = bytes.strip_prefix(b"\x01\xa1\x63Put\xa2\x63key") {
             let (key, size) = codec::decode_first(fields).ok()?;

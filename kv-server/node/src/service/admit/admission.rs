@@ -6,11 +6,12 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client_protocol::api::{Expect, KeyRange, KvError, WriteOp};
 use kv_port::txn::is_one_key;
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
@@ -192,7 +193,7 @@ impl Gate {
     }
 
     fn lock(&self) -> MutexGuard<'_, GateState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -260,7 +261,7 @@ impl Backlog {
     }
 
     fn resize(&self, resize: impl FnOnce(usize) -> usize) -> usize {
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = self.size.lock();
         let was_full = *size > self.size_max / 4;
         *size = resize(*size);
         let is_full = *size > self.size_max / 4;

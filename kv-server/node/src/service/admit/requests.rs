@@ -4,12 +4,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use kv_client_protocol::api::{
     AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply,
 };
 use kv_port::{Error, txn};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::measure::Histogram;
 use rpc_core::runtime::Instant;
 
@@ -112,7 +112,7 @@ impl Requests {
     }
 
     fn lock(&self) -> MutexGuard<'_, Counted> {
-        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counted.lock()
     }
 }
 

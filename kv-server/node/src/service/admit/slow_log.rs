@@ -1,9 +1,10 @@
 //! Log of the reads and writes that take longer than a threshold.
 
 use std::mem;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use raft_node::Node;
 use rpc_core::runtime::Instant;
 
@@ -62,7 +63,7 @@ impl SlowLog {
             return None;
         }
 
-        let mut rate = self.rate.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rate = self.rate.lock();
         if now < rate.next_line {
             rate.skipped += 1;
             return None;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::{KvError, MemberFault, MemberFaults, MemberFaultsRequest};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::status::Phase;
 use rpc_core::driver::fault::{Direction, LinkFaults, LinkPolicy};
@@ -145,7 +146,7 @@ impl Faults {
     }
 
     fn orders(&self) -> MutexGuard<'_, Orders> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orders.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use kv_client_protocol::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient, UserFile};
 use kv_client_requests::UserKey;
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use rpc_core::peer::PeerInfo;
 use rpc_core::rpc::{Ctx, Never};
@@ -80,7 +81,7 @@ impl ShownKeys {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<PublicKey, KeyId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,9 +1,9 @@
 //! Members that do not answer this node, with the likely causes, for the status.
 
 use std::fmt;
-use std::sync::{Mutex, PoisonError};
 
 use kv_client_protocol::api::{Member, Unreachable};
+use parking_lot::Mutex;
 
 /// Member that does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(crate) struct Silences(Mutex<Vec<Silence>>);
 
 impl Silences {
     pub(crate) fn set(&self, silences: Vec<Silence>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = silences;
+        *self.0.lock() = silences;
     }
 
     /// Returns a sentence for each member that runs and cannot be reached.
@@ -54,7 +54,7 @@ impl Silences {
 
     /// Leaves out members that are simply down, which the status shows anyway.
     fn explained(&self) -> Vec<Silence> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = self.0.lock();
         all.iter().filter(|silence| silence.is_running()).cloned().collect()
     }
 }

@@ -1,10 +1,10 @@
 //! Room for the keys of locks and elections in a full index.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use super::growth::{Effect, Effects};
@@ -42,7 +42,7 @@ impl LockReserve {
             new.push((row_key(key), now));
         }
 
-        let mut reserved = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reserved = self.0.lock();
         let is_full = reserved.rows.len() + new.len() > RESERVE_COUNT;
         if is_full && reserved.swept.is_none_or(|swept| now >= swept + SWEEP_PAUSE) {
             reserved.swept = Some(now);

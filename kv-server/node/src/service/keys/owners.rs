@@ -8,10 +8,10 @@
 //! Clients with the cluster's key may use all sessions.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use kv_client_protocol::api::KvError;
 use kv_port::Error;
+use parking_lot::Mutex;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use ring::digest::{Context, SHA256};
@@ -48,7 +48,7 @@ impl Owners {
         session: u64,
         deadline: Instant,
     ) -> Result<(), Error> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&session).copied();
+        let known = self.0.lock().get(&session).copied();
         let owner = match known.or_else(|| find(running, session)) {
             Some(owner) => owner,
             None => {
@@ -60,7 +60,7 @@ impl Owners {
             }
         };
         if known.is_none() {
-            let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.0.lock();
             if known.len() >= KNOWN_MAX {
                 known.clear();
             }

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::{KvError, Login};
 use kv_port::{Error, RENEWALS_MAX};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
@@ -130,7 +131,7 @@ impl Renewals {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Vec<u8>, Queue>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! Extension of the tokens that are in use: in the background, and many in one log entry.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
@@ -53,7 +54,7 @@ impl Extensions {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<TokenId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

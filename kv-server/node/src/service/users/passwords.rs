@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use bytes::Bytes;
 use kv_client_protocol::api::{Credentials, KvError};
+use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use rpc_core::runtime::{Instant, Runtime};
 use subtle::ConstantTimeEq;
@@ -144,7 +145,7 @@ impl Passwords {
     }
 
     fn right(&self) -> MutexGuard<'_, BTreeMap<Fingerprint, Instant>> {
-        self.right.lock().unwrap_or_else(PoisonError::into_inner)
+        self.right.lock()
     }
 }
 

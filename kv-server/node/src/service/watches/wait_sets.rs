@@ -6,14 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{At, Awaited, ClientLoad, KeyRange, KvError, Login, WaitReply, WaitRequest};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update};
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{mpsc, oneshot};
@@ -58,7 +59,7 @@ impl WaitSets {
     }
 
     fn handles(&self) -> MutexGuard<'_, BTreeMap<SetName, SetHandle>> {
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+        self.handles.lock()
     }
 
     /// Returns a row of `top` for each set.

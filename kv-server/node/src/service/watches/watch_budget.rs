@@ -1,8 +1,9 @@
 //! Budget for watches, of which no client can take all.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::host::WATCHES_MAX;
 
 use crate::replica::memory_budget::{ClientCharge, MemoryBudget};
@@ -60,7 +61,7 @@ impl WatchBudget {
     }
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        self.usage.lock()
     }
 }
 

@@ -10,11 +10,12 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use kv_server::audit::{AuditLog, Event, Fault, Record};
+use parking_lot::Mutex;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -89,7 +90,7 @@ impl AuditFile {
 
     /// Even without denials, this tries a failing file again, so that an idle node becomes healthy.
     async fn end_period(&self) {
-        let folded = locked(&self.repeats).end_period();
+        let folded = self.repeats.lock().end_period();
         self.append(folded.iter().map(|Folded { last, count }| line::of_event(last, Some(*count))).collect())
             .await;
     }
@@ -115,7 +116,7 @@ impl AuditFile {
 
 impl AuditLog for AuditFile {
     fn write(&self, event: Event) -> BoxFuture<()> {
-        if locked(&self.repeats).fold(&event) {
+        if self.repeats.lock().fold(&event) {
             return Box::pin(async {});
         }
         self.append(line::of_event(&event, None))
@@ -126,7 +127,7 @@ impl AuditLog for AuditFile {
     }
 
     fn fault(&self) -> Option<Fault> {
-        let mut progress = locked(&self.progress);
+        let mut progress = self.progress.lock();
         let Progress { writing_since, has_warned, lost } = *progress;
         match writing_since.map(|since| self.runtime.now() - since) {
             Some(time) if time >= BLOCKED_TIME => {
@@ -139,10 +140,6 @@ impl AuditLog for AuditFile {
             _ => (lost > 0).then_some(Fault::Failing(lost as u64)),
         }
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// File as the thread sees it.
@@ -172,9 +169,9 @@ impl Output {
                 waiting.push(next.done);
             }
 
-            locked(progress).writing_since = Some(clock.now());
+            progress.lock().writing_since = Some(clock.now());
             self.write(&lines);
-            *locked(progress) = Progress { writing_since: None, has_warned: false, lost: self.lost };
+            *progress.lock() = Progress { writing_since: None, has_warned: false, lost: self.lost };
             drop(waiting);
         }
     }

@@ -11,12 +11,13 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 use std::mem;
 use std::os::fd::AsFd;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use kv_client::log_fields::log_fields;
 use kv_client::terminal::{self, has_colours};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing_subscriber::EnvFilter;
 
 use super::exit::Exit;
@@ -169,13 +170,13 @@ impl Lines {
 
     fn finish(&self) {
         let is_busy = |queue: &mut Queue| queue.is_writing || !queue.text.is_empty();
-        drop(self.0.changed.wait_timeout_while(self.0.lock(), FINISH, is_busy));
+        self.0.changed.wait_while_for(&mut self.0.lock(), is_busy, FINISH);
     }
 }
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Writes all queued lines to `stream` until the process ends.
@@ -183,8 +184,8 @@ impl Shared {
         let mut is_cut = false;
         loop {
             let is_empty = |queue: &mut Queue| queue.text.is_empty();
-            let waited = self.changed.wait_while(self.lock(), is_empty);
-            let mut queue = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.lock();
+            self.changed.wait_while(&mut queue, is_empty);
             let mut text = Vec::new();
             if is_cut {
                 text.push(b'\n');

@@ -2,13 +2,15 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use super::sled_db::{SledDb, catching};
+use crate::plant;
 use crate::real::system::error::OpenError;
 use crate::real::system::lock::Lock;
 use crate::real::system::seams::{Db, Trees};
-use crate::{locked, plant};
 
 /// Open database.
 pub(crate) struct Engine {
@@ -28,12 +30,12 @@ impl Engine {
     }
 
     pub(crate) fn db(&self) -> Arc<dyn Db> {
-        Arc::clone(&locked(&self.db))
+        Arc::clone(&self.db.lock())
     }
 
     /// Continues with a copy of the database.
     pub(super) fn replace(&self, copy: SledDb) {
-        *locked(&self.db) = Arc::new(copy);
+        *self.db.lock() = Arc::new(copy);
     }
 
     /// Runs an operation that reads or writes rows. Damaged pages make sled panic, which becomes an error.

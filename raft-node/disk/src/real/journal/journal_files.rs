@@ -16,15 +16,16 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use lru::LruCache;
+use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use crate::real::system::bad_blocks;
 use crate::real::system::seams::{Access, File, Folder};
-use crate::{Space, damaged, locked, seal, unseal};
+use crate::{Space, damaged, seal, unseal};
 
 const HEAD_SIZE: usize = 8 + 8 + 4;
 /// Number of bytes that are read at once if values follow each other.
@@ -133,17 +134,13 @@ impl JournalFiles {
 
     /// Returns the numbers of all files of this kind, ascending.
     pub(crate) fn numbers(&self, kind: Kind) -> Vec<u32> {
-        locked(&self.heads)
-            .iter()
-            .filter(|(_, (found, _))| *found == kind)
-            .map(|(number, _)| *number)
-            .collect()
+        self.heads.lock().iter().filter(|(_, (found, _))| *found == kind).map(|(number, _)| *number).collect()
     }
 
     /// Returns the sizes of all files in bytes, by number.
     pub(crate) fn sizes(&self) -> io::Result<BTreeMap<u32, u64>> {
         let size = |number: &u32| Ok((*number, self.folder.size(&name(*number))?));
-        locked(&self.heads).keys().map(size).collect()
+        self.heads.lock().keys().map(size).collect()
     }
 
     /// Opens a file for writing.
@@ -155,18 +152,18 @@ impl JournalFiles {
 
     /// Returns a file for reading.
     fn readable(&self, number: u32) -> io::Result<Arc<dyn File>> {
-        if let Some(file) = locked(&self.readable).get(&number) {
+        if let Some(file) = self.readable.lock().get(&number) {
             return Ok(Arc::clone(file));
         }
         let file: Arc<dyn File> = self.folder.open(&name(number), Access::Read)?.into();
-        locked(&self.readable).put(number, Arc::clone(&file));
+        self.readable.lock().put(number, Arc::clone(&file));
         Ok(file)
     }
 
     /// Creates a file. It gets its name only after its head is durable, because a file without a head counts
     /// as damaged.
     pub(crate) fn create(&self, kind: Kind) -> io::Result<JournalFile> {
-        let mut heads = locked(&self.heads);
+        let mut heads = self.heads.lock();
         let number = (0..).find(|number| !heads.contains_key(number)).unwrap_or(u32::MAX);
         let unfinished = format!("{PREFIX}new");
         let file = self.folder.open(&unfinished, Access::Replace)?;
@@ -190,9 +187,9 @@ impl JournalFiles {
     /// Removes a file to which no row refers.
     pub(crate) fn remove(&self, number: u32) -> io::Result<()> {
         // Its space is free only once it is closed, and the next file may get its number.
-        locked(&self.readable).pop(&number);
+        self.readable.lock().pop(&number);
         // Under the lock, so that no check takes the file for a lost one.
-        let mut heads = locked(&self.heads);
+        let mut heads = self.heads.lock();
         self.folder.remove(&name(number))?;
         heads.remove(&number);
         Ok(())
@@ -200,7 +197,7 @@ impl JournalFiles {
 
     /// Fails with `InvalidData` if one of the files is gone, or the file `other` beside them.
     pub(crate) fn check_names(&self, other: &str) -> io::Result<()> {
-        for name in locked(&self.heads).keys().copied().map(name).chain([other.to_owned()]) {
+        for name in self.heads.lock().keys().copied().map(name).chain([other.to_owned()]) {
             if self.folder.size(&name).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
                 return Err(damaged(format!("the file {name} was deleted")));
             }
@@ -210,12 +207,12 @@ impl JournalFiles {
 
     /// Returns the number after the highest one of a file.
     pub(crate) fn numbers_end(&self) -> u32 {
-        locked(&self.heads).last_key_value().map_or(0, |(last, _)| last + 1)
+        self.heads.lock().last_key_value().map_or(0, |(last, _)| last + 1)
     }
 
     /// Drops a file from the kernel's cache, if it exists. Returns whether its head was damaged, and is written again.
     pub(crate) fn scrub(&self, number: u32) -> io::Result<bool> {
-        let heads = locked(&self.heads);
+        let heads = self.heads.lock();
         let Some((kind, salt)) = heads.get(&number) else { return Ok(false) };
         let file = self.folder.open(&name(number), Access::Write)?;
         file.drop_cache(0);

@@ -4,9 +4,8 @@
 //! files. So the thread of the saves waits for the earlier reads before it changes either. Later reads never wait.
 
 use std::collections::BTreeSet;
-use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::locked;
+use parking_lot::{Condvar, Mutex};
 
 /// All reads of one store.
 #[derive(Default)]
@@ -32,7 +31,7 @@ pub(super) struct Reading<'a> {
 impl Readers {
     /// Begins a read. Call it before the memtables are unlocked.
     pub(super) fn begin(&self) -> Reading<'_> {
-        let mut tickets = locked(&self.tickets);
+        let mut tickets = self.tickets.lock();
         let ticket = tickets.next;
         tickets.next += 1;
         tickets.open.insert(ticket);
@@ -41,19 +40,19 @@ impl Readers {
 
     /// Blocks until the reads that have begun so far have ended. In a simulation there are none.
     pub(super) fn wait_for_earlier(&self) {
-        let mut tickets = locked(&self.tickets);
+        let mut tickets = self.tickets.lock();
         assert!(!tickets.is_awaited, "only one save runs at a time");
         tickets.is_awaited = true;
         let end = tickets.next;
         let has_earlier = |tickets: &mut Tickets| tickets.open.first().is_some_and(|first| *first < end);
-        self.ended.wait_while(tickets, has_earlier).unwrap_or_else(PoisonError::into_inner).is_awaited =
-            false;
+        self.ended.wait_while(&mut tickets, has_earlier);
+        tickets.is_awaited = false;
     }
 }
 
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
-        let mut tickets = locked(&self.readers.tickets);
+        let mut tickets = self.readers.tickets.lock();
         tickets.open.remove(&self.ticket);
         if tickets.is_awaited {
             self.readers.ended.notify_one();
@@ -73,7 +72,7 @@ mod tests {
         let earlier = readers.begin();
         thread::scope(|scope| {
             let save = scope.spawn(|| readers.wait_for_earlier());
-            while !locked(&readers.tickets).is_awaited {
+            while !readers.tickets.lock().is_awaited {
                 assert!(!save.is_finished(), "the save has not waited");
                 thread::yield_now();
             }

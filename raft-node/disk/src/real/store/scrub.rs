@@ -4,7 +4,7 @@ use std::io;
 
 use super::JournaledStore;
 use crate::real::journal::{self, journal_files, mark};
-use crate::{ScrubbedFile, damaged, locked};
+use crate::{ScrubbedFile, damaged};
 
 impl JournaledStore {
     pub(super) fn check_names(&self) -> io::Result<()> {
@@ -39,7 +39,9 @@ impl JournaledStore {
             scrubbed.rewritten.push(format!("the head of {}", journal_files::name(number)));
         }
 
-        let written_end = || locked(&self.syncer).journal.position_after(0);
+        let written_end = || {
+            self.syncer.lock().unwrap_or_else(std::sync::PoisonError::into_inner).journal.position_after(0)
+        };
         let end = written_end();
         if end.file == number {
             // Syncs go on meanwhile. Once they have left the file, it may be reused or removed.

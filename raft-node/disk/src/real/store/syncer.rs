@@ -17,6 +17,7 @@ use rpc_core::runtime::panic_message;
 
 use super::group::Group;
 use super::layers::Layers;
+use crate::plant;
 use crate::real::database::reclaiming::{Footprint, Goal};
 use crate::real::journal::Journal;
 use crate::real::journal::journal_files::Kind;
@@ -24,7 +25,6 @@ use crate::real::journal::mark::Mark;
 use crate::real::rows::memory::Memory;
 use crate::real::rows::table::Format;
 use crate::real::system::seams::{Job, Scheduler};
-use crate::{locked, plant};
 
 /// Maximum time for which frozen changes wait for their save. After a power cut of all nodes, they elect a
 /// leader in this time, and need the processor and the disk for that.
@@ -145,7 +145,7 @@ impl Syncer {
         self.save_frozen(Purpose::FullFile)?;
         self.change_file(purpose)?;
         // No save is running that could clear this. The next one does when its work is done.
-        locked(&self.layers.database.value_space).is_reclaiming = true;
+        self.layers.database.value_space.lock().is_reclaiming = true;
         self.save_frozen(purpose)
     }
 

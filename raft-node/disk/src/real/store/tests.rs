@@ -106,11 +106,11 @@ fn a_write_during_a_forced_save_is_in_the_journal_after_the_next_sync() {
     store.insert("rows", b"key", b"value").unwrap();
     store.reclaim();
     thread::scope(|scope| {
-        let held = store.layers.database.packed.lock().unwrap();
+        let held = store.layers.database.packed.lock();
         store.sync_now().unwrap();
         store.reclaim();
         let forced = scope.spawn(|| store.sync_now());
-        while store.due_save.lock().unwrap().is_some() {
+        while store.due_save.lock().is_some() {
             thread::yield_now();
         }
         store.insert("rows", b"vote", b"written in between").unwrap();
@@ -367,7 +367,7 @@ fn a_value_whose_entry_is_in_the_file_before_is_written_once() {
     }
     let value: Bytes = (0..2_000u16).flat_map(u16::to_be_bytes).collect();
     store.insert(LOG_TREE, &7u64.to_be_bytes(), &value).unwrap();
-    let held = store.layers.database.packed.lock().unwrap();
+    let held = store.layers.database.packed.lock();
     store.reclaim();
     store.sync_now().unwrap();
     write_row(&store, &[1], 7, &value);
@@ -537,7 +537,7 @@ fn a_save_that_stops_after_any_write_is_repeated_in_folders_of_every_format() {
                     store.keep_values("rows", 1)
                 }
                 if round == 5 {
-                    store.layers.database.usage.lock().unwrap().writes_left = Some(Arc::clone(&left));
+                    store.layers.database.usage.lock().writes_left = Some(Arc::clone(&left));
                 }
                 write_round(&*model, round);
                 write_round(&store, round);

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rpc_core::random::SeededRandom;
 
 use super::super::files::FilesState;
 use super::super::store::StoreState;
-use crate::locked;
 
 /// Operation on the files or the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,12 +115,12 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(medium: &Arc<Mutex<Medium>>) -> Self {
-        Self { medium: Arc::clone(medium), generation: locked(medium).generation }
+        Self { medium: Arc::clone(medium), generation: medium.lock().generation }
     }
 
     /// Locks the medium, also after the end of the process.
     pub(super) fn lock(&self) -> MutexGuard<'_, Medium> {
-        locked(&self.medium)
+        self.medium.lock()
     }
 
     /// Locks the medium. Fails if the process has ended.

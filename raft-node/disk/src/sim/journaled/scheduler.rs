@@ -2,10 +2,11 @@
 
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::locked;
+use parking_lot::Mutex;
+
 use crate::real::system::seams::{Job, Scheduler};
 
 /// Scheduler that runs its job on request, or when the store waits for it. Clones share their state.
@@ -25,43 +26,43 @@ struct State {
 impl SimScheduler {
     /// Sets the time since the store was opened.
     pub(in crate::sim) fn set_time(&self, now: Duration) {
-        locked(&self.0).now = now;
+        self.0.lock().now = now;
     }
 
     /// Returns whether a job was spawned since the last call.
     pub(in crate::sim) fn take_spawned(&self) -> bool {
-        mem::take(&mut locked(&self.0).has_spawned)
+        mem::take(&mut self.0.lock().has_spawned)
     }
 
     /// Returns whether a job waits.
     pub(in crate::sim) fn has_job(&self) -> bool {
-        locked(&self.0).job.is_some()
+        self.0.lock().job.is_some()
     }
 
     /// Runs the job that waits, if there is one.
     pub(in crate::sim) fn run_job(&self) {
-        let mut state = locked(&self.0);
+        let mut state = self.0.lock();
         assert!(!state.is_in_job, "a job would wait for itself");
         let Some(job) = state.job.take() else { return };
         state.is_in_job = true;
         drop(state);
         job();
-        locked(&self.0).is_in_job = false;
+        self.0.lock().is_in_job = false;
     }
 
     #[cfg(test)]
     pub(super) fn is_in_job(&self) -> bool {
-        locked(&self.0).is_in_job
+        self.0.lock().is_in_job
     }
 }
 
 impl Scheduler for SimScheduler {
     fn now(&self) -> Duration {
-        locked(&self.0).now
+        self.0.lock().now
     }
 
     fn spawn(&self, job: Job) -> io::Result<Job> {
-        let mut state = locked(&self.0);
+        let mut state = self.0.lock();
         assert!(state.job.is_none(), "the store has not waited for its last job");
         state.job = Some(job);
         state.has_spawned = true;

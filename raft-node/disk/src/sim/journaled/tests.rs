@@ -139,8 +139,8 @@ impl Run {
             Arc::new(Mutex::new(Bench { random: random.fork(), model, opened: None, plan: None, coverage }));
         let shared = Arc::downgrade(&bench);
         // The bench is locked during the test's own reads, which have no faults.
-        let trigger = move |step| shared.upgrade()?.try_lock().ok()?.before(step);
-        locked(&disk.medium).trigger = Some(Arc::new(trigger));
+        let trigger = move |step| shared.upgrade()?.try_lock()?.before(step);
+        disk.medium.lock().trigger = Some(Arc::new(trigger));
         Self { random, disk, bench }
     }
 
@@ -153,14 +153,14 @@ impl Run {
         };
         let errors = [io::ErrorKind::Other, io::ErrorKind::StorageFull].map(Fault::Error);
         let fault = *self.random.pick(&[Fault::Stop, Fault::Stop, errors[0], errors[1]]).unwrap();
-        locked(&self.bench).plan = Some(Plan { point, skipped, fault });
+        self.bench.lock().plan = Some(Plan { point, skipped, fault });
     }
 
     /// Opens the store and checks all of it. Returns `None` if the planned fault prevented that.
     fn open(&mut self) -> Option<Opened> {
-        let had_plan = locked(&self.bench).plan.is_some();
+        let had_plan = self.bench.lock().plan.is_some();
         let opened = self.disk.open();
-        let mut bench = locked(&self.bench);
+        let mut bench = self.bench.lock();
         match opened.and_then(|opened| Ok((opened.read_all()?, opened))) {
             Ok((found, opened)) => {
                 bench.coverage.lost_writes += bench.model.recover(&found);
@@ -179,19 +179,19 @@ impl Run {
         if let Some(opened) = self.open() {
             let is_small = self.random.below(4) == 0;
             if is_small {
-                let mut medium = locked(&self.disk.medium);
+                let mut medium = self.disk.medium.lock();
                 medium.capacity = Some(medium.used() + self.random.below(2 * self.disk.file_size));
             }
             let count = self.random.below(ACTIONS_MAX);
             if let Err(error) = (0..count).try_for_each(|_| self.act(&opened)) {
                 assert_planned(&error);
-                locked(&self.bench).coverage.full_disks += u64::from(error.to_string().contains("no space"));
+                self.bench.lock().coverage.full_disks += u64::from(error.to_string().contains("no space"));
             }
             self.disk.end_process();
-            locked(&self.bench).opened = None;
+            self.bench.lock().opened = None;
         }
         self.disk.end_process();
-        let mut medium = locked(&self.disk.medium);
+        let mut medium = self.disk.medium.lock();
         medium.capacity = None;
         if self.random.below(3) > 0 {
             medium.lose_power();
@@ -201,12 +201,12 @@ impl Run {
     fn act(&mut self, opened: &Opened) -> io::Result<()> {
         let store = &*opened.store;
         match self.random.below(100) {
-            0..55 => locked(&self.bench).model.write(store)?,
-            55..60 => locked(&self.bench).model.read(store)?,
+            0..55 => self.bench.lock().model.write(store)?,
+            55..60 => self.bench.lock().model.read(store)?,
             60..85 => {
-                let count = locked(&self.bench).model.unsynced_count();
+                let count = self.bench.lock().model.unsynced_count();
                 opened.sync()?;
-                locked(&self.bench).model.synced(count);
+                self.bench.lock().model.synced(count);
             }
             85..88 => store.finish_sync()?,
             88..95 => opened.scheduler.run_job(),
@@ -224,12 +224,12 @@ fn run_seed(seed: u64, coverage: Coverage) -> Coverage {
         for _ in 0..PROCESSES {
             run.run_process();
         }
-        locked(&run.bench).plan = None;
+        run.bench.lock().plan = None;
         run.open();
     }));
     run.disk.end_process();
     assert!(ran.is_ok(), "seed {seed} has failed");
-    std::mem::take(&mut locked(&run.bench).coverage)
+    std::mem::take(&mut run.bench.lock().coverage)
 }
 
 #[test]

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use crate::disk::locked;
+use parking_lot::Mutex;
 
 /// Keeps the state at a revision, and all changes after it, readable on this node until it is dropped.
 ///
@@ -28,7 +28,7 @@ impl Pin {
 
     /// Releases the states before `revision`. An earlier revision leaves the pin where it is.
     pub fn advance(&mut self, revision: u64) {
-        let mut list = locked(&self.pins.0);
+        let mut list = self.pins.0.lock();
         list.idle_checks.remove(&self.key);
         self.key.revision = self.key.revision.max(revision);
         list.idle_checks.insert(self.key, 0);
@@ -36,7 +36,7 @@ impl Pin {
 
     /// Notes that the reader is not stalled.
     pub(crate) fn touch(&self) {
-        if let Some(idle_checks) = locked(&self.pins.0).idle_checks.get_mut(&self.key) {
+        if let Some(idle_checks) = self.pins.0.lock().idle_checks.get_mut(&self.key) {
             *idle_checks = 0;
         }
     }
@@ -50,7 +50,7 @@ impl Clone for Pin {
 
 impl Drop for Pin {
     fn drop(&mut self) {
-        locked(&self.pins.0).idle_checks.remove(&self.key);
+        self.pins.0.lock().idle_checks.remove(&self.key);
     }
 }
 
@@ -95,7 +95,7 @@ struct PinKey {
 impl Pins {
     /// Adds a pin.
     pub(crate) fn add(&self, revision: u64) -> Pin {
-        let mut list = locked(&self.0);
+        let mut list = self.0.lock();
         list.next_id += 1;
         let key = PinKey { revision, id: list.next_id };
         list.idle_checks.insert(key, 0);
@@ -104,13 +104,13 @@ impl Pins {
 
     /// Returns the lowest pinned revision from `revision` on.
     pub(crate) fn first_from(&self, revision: u64) -> Option<u64> {
-        let list = locked(&self.0);
+        let list = self.0.lock();
         list.idle_checks.range(PinKey { revision, id: 0 }..).next().map(|(key, _)| key.revision)
     }
 
     /// Counts a check for the pins before the revision `oldest`, and removes those whose readers have stalled.
     pub(crate) fn remove_stalled(&self, oldest: u64) {
-        let mut list = locked(&self.0);
+        let mut list = self.0.lock();
         let mut stalled = Vec::new();
         for (key, idle_checks) in list.idle_checks.range_mut(..PinKey { revision: oldest, id: 0 }) {
             *idle_checks += 1;

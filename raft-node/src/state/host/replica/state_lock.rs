@@ -2,12 +2,10 @@
 
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
-use std::sync::Mutex;
 
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::Replica;
-use crate::disk::locked;
 use crate::state::host::Applied;
 
 /// Replica that readers on any thread share with the rounds of entries. A panic in a round leaves it torn.
@@ -46,7 +44,7 @@ impl StateLock {
     }
 
     pub(crate) fn summary(&self) -> Summary {
-        *locked(&self.summary)
+        *self.summary.lock()
     }
 
     /// Locks for reading. A round that waits goes first, unless this thread reads already: they would wait for each other.
@@ -103,6 +101,6 @@ impl DerefMut for WriteGuard<'_> {
 impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         // The replica is unlocked only after this.
-        *locked(self.summary) = Summary::of(&self.replica);
+        *self.summary.lock() = Summary::of(&self.replica);
     }
 }

@@ -10,15 +10,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use itertools::Itertools;
 use lru::LruCache;
+use parking_lot::Mutex;
 use rpc_core::runtime::Runtime;
 
-use crate::disk::locked;
 use crate::machine::Written;
 use crate::state::thread_pool::ThreadPool;
 
@@ -76,7 +76,7 @@ impl Loader {
 
     /// Sets the memory for the cache in bytes.
     pub(crate) fn limit_cache(&self, size_max: usize) {
-        locked(&self.cache).size_max = size_max;
+        self.cache.lock().size_max = size_max;
     }
 
     /// Runs another read that may wait for the disk.
@@ -93,7 +93,7 @@ impl Loader {
         let job = move || {
             let loaded: Vec<_> = loads.into_iter().filter_map(|(name, load)| Some((name, load()?))).collect();
             // The cache is filled here, so that a read which has run out of time is faster when it is repeated.
-            let mut cache = locked(&loader.cache);
+            let mut cache = loader.cache.lock();
             for (name, stored) in &loaded {
                 cache.add(*name, stored.clone());
             }
@@ -134,7 +134,7 @@ impl Loads {
 
     /// Returns what was loaded under a name, for this read or a recent one.
     pub(crate) fn find(&self, name: Name) -> Option<Stored> {
-        self.loaded.get(&name).cloned().or_else(|| locked(&self.loader.cache).versions.get(&name).cloned())
+        self.loaded.get(&name).cloned().or_else(|| self.loader.cache.lock().versions.get(&name).cloned())
     }
 
     /// Notes that this pass lacks a value. Returns the one to use in its place.

@@ -108,7 +108,7 @@ fn a_save_that_replaces_a_damaged_row_ends_the_snapshot_that_needs_it() {
     let (key, item) = (Bytes::from_static(b"\0a"), Bytes::from_static(b"damaged"));
     assert!(disk.content().trees.get_mut("sm.0").unwrap().insert(key, item).is_some());
     host.save().unwrap();
-    assert!(host.core.cuts.lock().unwrap().open.is_empty());
+    assert!(host.core.cuts.lock().open.is_empty());
     drop(cut);
     assert_eq!(open(disk.handle()).unwrap().sight(), host.sight());
 }

@@ -1,10 +1,11 @@
 //! Applying and reading: the contents of each reply, and the time at which a reader sees a change.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future, stream};
 use openraft::storage::RaftStateMachine;
+use parking_lot::Mutex;
 
 use super::*;
 use crate::host::RowRange;
@@ -103,11 +104,11 @@ fn readers_meet_only_whole_rounds_while_rows_are_saved_beneath_them() {
     disk.on_write(move || {
         let sight = reader.read(|rows, applied| (applied.revision, rows.range(&[], None, 99).unwrap()));
         let single = reader.read(|rows, applied| (applied.revision, rows.get(b"a").unwrap()));
-        list.lock().unwrap().push((sight, single));
+        list.lock().push((sight, single));
     });
     host.apply_all([write(3, 1, 2, &format!("put a {} 3;put b 5 3;put c 5 3;delete d;put e 1 3", BIG + 1))])
         .unwrap();
-    let seen = std::mem::take(&mut *seen.lock().unwrap());
+    let seen = std::mem::take(&mut *seen.lock());
     assert!(!seen.is_empty(), "something was saved");
     for ((revision, rows), (_, single)) in seen {
         assert_eq!(revision, 3, "what was applied can be read before it is saved");

@@ -127,7 +127,7 @@ fn host_files(host: &Host<Script>) -> Arc<dyn crate::disk::Files> {
 }
 
 fn is_cutting(host: &Host<Script>) -> bool {
-    !host.core.cuts.lock().unwrap().open.is_empty()
+    !host.core.cuts.lock().open.is_empty()
 }
 
 #[test]

@@ -39,8 +39,8 @@ struct Wire {
 
 impl Channel for Wire {
     fn attempt(&self, attempt: Attempt) -> BoxFuture<Result<Reply, Failure>> {
-        self.said.lock().unwrap().push((attempt.method, attempt.body));
-        let answer = match *self.manner.lock().unwrap() {
+        self.said.lock().push((attempt.method, attempt.body));
+        let answer = match *self.manner.lock() {
             Manner::Done => Ok(Reply::from(Bytes::from_static(codec::NULL_ITEM))),
             Manner::Busy(retry_after) => {
                 let busy = RpcError::not_executed(Code::ServerBusy, "later");
@@ -80,7 +80,7 @@ struct Connection {
 
 impl Host for Connection {
     fn keep(&self, keep: bool) {
-        self.kept.lock().unwrap().push(keep);
+        self.kept.lock().push(keep);
     }
 
     fn on_slot_freed(&self) {
@@ -127,7 +127,7 @@ impl Scene {
     }
 
     fn behave(&self, manner: Manner) {
-        *self.wire.manner.lock().unwrap() = manner;
+        *self.wire.manner.lock() = manner;
     }
 
     /// Grants these totals to the producer `id`.
@@ -151,7 +151,7 @@ impl Scene {
     /// Returns the messages for `method` since the last check.
     fn said<T: DeserializeOwned>(&self, method: &str) -> Vec<T> {
         self.pass(Duration::from_millis(1));
-        let mut said = self.wire.said.lock().unwrap();
+        let mut said = self.wire.said.lock();
         let (of_method, others) = said.drain(..).partition(|(id, _)| *id == MethodId::of(method));
         *said = others;
         let bodies: Vec<(MethodId, Bytes)> = of_method;
@@ -285,23 +285,23 @@ fn the_connection_is_kept_as_long_as_anything_is_in_use() {
     let (first, second) = (id(1), id(3));
     scene.session.hold();
     scene.pass(Duration::from_millis(1));
-    assert_eq!(scene.host.kept.lock().unwrap()[..], [true]);
+    assert_eq!(scene.host.kept.lock()[..], [true]);
     Outlet::import(&scene.session.carrier(), first, Window::default()).unwrap();
     scene.session.attach(CallId(0), false, &carried).unwrap();
     scene.pass(Duration::from_millis(1));
-    assert_eq!((scene.session.handles(), &scene.host.kept.lock().unwrap()[..]), (3, &[true][..]));
+    assert_eq!((scene.session.handles(), &scene.host.kept.lock()[..]), (3, &[true][..]));
     scene.session.forget(first);
     scene.session.detach(CallId(0), false, &carried, &lost());
     scene.pass(Duration::from_millis(1));
-    assert_eq!((scene.session.handles(), scene.host.kept.lock().unwrap().len()), (1, 1));
+    assert_eq!((scene.session.handles(), scene.host.kept.lock().len()), (1, 1));
     scene.session.release(second);
     assert_eq!(scene.said::<Vec<HandleId>>(RELEASE), [vec![second]]);
-    assert_eq!((scene.session.handles(), &scene.host.kept.lock().unwrap()[..]), (0, &[true, false][..]));
+    assert_eq!((scene.session.handles(), &scene.host.kept.lock()[..]), (0, &[true, false][..]));
     scene.session.attach(CallId(2), false, &carried).unwrap();
     scene.pass(Duration::from_millis(1));
     scene.session.forget(id(2));
     scene.pass(Duration::from_millis(1));
-    assert_eq!(scene.host.kept.lock().unwrap()[2..], [true, false]);
+    assert_eq!(scene.host.kept.lock()[2..], [true, false]);
 }
 
 #[test]

@@ -1,9 +1,10 @@
 //! Producer behind a sink: items that wait to be sent, and the credit for more.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::{Inlet, Other, TRAVELLED, Window, nowhere, stranded};
@@ -87,7 +88,7 @@ impl Outlet {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Adds an encoded item, and waits for credit if necessary.

@@ -7,10 +7,10 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::machine::VersionsRead;
 
 use crate::machine::follow::Relations;
@@ -95,7 +95,7 @@ impl Counts {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Mark>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::Standby;
 use kv_port::watch::Position;
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;
@@ -47,7 +48,7 @@ impl Hub {
     }
 
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Returns the number of watches of each client: long polls, ranges of wait sets, and those of the port's streams.

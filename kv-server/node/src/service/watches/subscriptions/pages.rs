@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::mem;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{CHANGED_KEYS_MAX, Change, KeyRange};
 use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};
 
@@ -72,7 +73,7 @@ impl Feed {
     }
 
     fn plans(&self) -> MutexGuard<'_, Plans> {
-        self.plans.lock().unwrap_or_else(PoisonError::into_inner)
+        self.plans.lock()
     }
 
     /// As [`each_change`], but may leave out changes of other keys.

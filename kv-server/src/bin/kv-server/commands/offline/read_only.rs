@@ -4,9 +4,9 @@ use std::fs::{self, File, Permissions};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{env, io, process, thread};
 
+use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::Disk;
 use raft_node::disk::real::Original;
 use rpc_core::runtime::Runtime;
@@ -106,5 +106,5 @@ fn remove_at_signal(scratch: &Path) -> io::Result<()> {
 /// Returns the folder that a signal removes. After a signal, it stays locked until the process has ended.
 fn current_scratch() -> MutexGuard<'static, Option<PathBuf>> {
     static CURRENT: Mutex<Option<PathBuf>> = Mutex::new(None);
-    CURRENT.lock().unwrap_or_else(PoisonError::into_inner)
+    CURRENT.lock()
 }

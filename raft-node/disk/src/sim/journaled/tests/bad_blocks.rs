@@ -34,7 +34,7 @@ fn filled_with(count: u8) -> (JournaledDisk, Opened) {
 
 /// Makes each block unreadable that `is_hit` chooses, given the name of its file and its content.
 fn spoil(disk: &JournaledDisk, is_hit: impl Fn(&str, usize, &[u8]) -> bool) {
-    let medium = &mut *locked(&disk.medium);
+    let medium = &mut *disk.medium.lock();
     for (name, file) in &medium.files.names {
         let blocks = medium.files.contents[file].bytes.chunks(BLOCK_SIZE).enumerate();
         let hit = blocks.filter(|(block, bytes)| is_hit(name, *block, bytes));
@@ -79,7 +79,7 @@ fn a_file_whose_first_group_is_zeroed_is_not_taken_for_a_new_one() {
         let (mut disk, opened) = filled_with(count);
         opened.sync().unwrap();
         opened.scheduler.run_job();
-        for content in locked(&disk.medium).files.contents.values_mut() {
+        for content in disk.medium.lock().files.contents.values_mut() {
             for bytes in [&mut content.bytes, &mut content.durable_bytes] {
                 bytes
                     .chunks_mut(BLOCK_SIZE)

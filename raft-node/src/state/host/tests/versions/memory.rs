@@ -6,7 +6,6 @@ use allocation_counter::measure;
 use itertools::Itertools;
 
 use super::*;
-use crate::disk::locked;
 use crate::host::IndexTooLarge;
 
 const COUNT: usize = 600;
@@ -133,10 +132,6 @@ fn sessions_are_charged_their_memory() {
         .unwrap();
 
         let charge = host.memory_use().sessions;
-        check_charge(
-            &format!("{record_count} records"),
-            charge,
-            mem::take(&mut *locked(&host.core.sessions)),
-        );
+        check_charge(&format!("{record_count} records"), charge, mem::take(&mut *host.core.sessions.lock()));
     }
 }
