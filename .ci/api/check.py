@@ -19,6 +19,10 @@ def documented() -> Workspace:
     command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--locked", "--quiet"]
     flags = "-Zunstable-options --output-format=json --cap-lints=allow"
     environment = {**os.environ, "RUSTDOC": str(HERE / "rustdoc"), "RUSTDOCFLAGS": flags}
+    # rustdoc needs the libraries checked. With the settings of `cargo clippy -- -D warnings`, Cargo finds that .ci/lints has done so.
+    sysroot = subprocess.check_output(["rustc", "--print", "sysroot"], cwd=HERE, text=True).strip()
+    environment["RUSTC_WORKSPACE_WRAPPER"] = f"{sysroot}/bin/clippy-driver"
+    environment["CLIPPY_ARGS"] = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__"
     subprocess.run(command, cwd=HERE, env=environment, check=True)
 
     metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"], cwd=HERE))

@@ -5,12 +5,14 @@ cargo-semver-checks read one crate, and would see nothing behind `rpc-core`.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from signature import Json, bounds, generics, named, signature, type_of, variant
 
 # Separates a type from the list of its traits.
 IMPLEMENTS = " implements "
+# Prefix of the crates that implement traits for each other's types.
+SPLIT_LIBRARY = "kv_client"
 # Traits that stable Rust cannot name.
 UNSTABLE = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 
@@ -19,6 +21,8 @@ UNSTABLE = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 class Item:
     crate: Json
     json: Json
+    # Implementations of traits that involve this type, and are in another of the crates behind the same API.
+    impls_elsewhere: list["Item"] = field(default_factory=list)
 
     def parts(self, ids: list[int | None]) -> list["Item"]:
         """Returns items of the same crate, without the private and hidden ones."""
@@ -38,13 +42,34 @@ class Workspace:
             for key, summary in crate["paths"].items():
                 if summary["crate_id"] == 0 and key in crate["index"]:
                     self.definitions[(summary["kind"], *summary["path"])] = Item(crate, crate["index"][key])
+        for name, crate in crates.items():
+            if name.startswith(SPLIT_LIBRARY):
+                self.note_impls_elsewhere(crate)
+
+    def note_impls_elsewhere(self, crate: Json) -> None:
+        for json in crate["index"].values():
+            content = json["inner"].get("impl")
+            if not content or not content["trait"] or content["blanket_impl"]:
+                continue
+            arguments = (content["trait"]["args"] or {}).get("angle_bracketed", {}).get("args", [])
+            for type_ in [content["for"], *(argument.get("type", {}) for argument in arguments)]:
+                summary = crate["paths"].get(str(type_.get("resolved_path", {}).get("id")))
+                if not summary or summary["crate_id"] == 0 or not summary["path"][0].startswith(SPLIT_LIBRARY):
+                    continue
+                if target := self.definitions.get((summary["kind"], *summary["path"])):
+                    target.impls_elsewhere.append(Item(crate, json))
+
+    def defined(self, item: Item) -> Item:
+        """Returns an item with all that is known of it."""
+        summary = item.crate["paths"].get(str(item.json["id"]))
+        return self.definitions.get((summary["kind"], *summary["path"]), item) if summary else item
 
     def listing(self, name: str) -> list[str]:
         crate = self.crates[name]
         return sorted(set(self.exported(name, Item(crate, crate["index"][str(crate["root"])]))))
 
     def exported(self, path: str, item: Item) -> Iterator[str]:
-        yield from described(path, item)
+        yield from described(path, self.defined(item))
         for child in item.parts(item.json["inner"].get("module", {}).get("items", [])):
             use = child.json["inner"].get("use")
             if use is None:
@@ -107,7 +132,9 @@ def described(path: str, item: Item) -> Iterator[str]:
     for member in members:
         yield from described(f"{path}::{member.json['name']}", member)
     if kind in ("struct", "enum"):
-        yield from implemented(path, item.parts(content["impls"]))
+        yield from implemented(path, item.parts(content["impls"]) + item.impls_elsewhere)
+    if kind == "trait":
+        yield from implementors(path, item)
 
 
 def field_ids(shape: Json | str) -> list[int | None]:
@@ -140,6 +167,16 @@ def implemented(path: str, blocks: list[Item]) -> Iterator[str]:
             traits.add(named(content["trait"]))
     if stable := sorted(traits - UNSTABLE):
         yield path + IMPLEMENTS + " | ".join(stable)
+
+
+def implementors(path: str, item: Item) -> Iterator[str]:
+    """Returns the implementations of a trait that no line of a type has: blanket ones, and those for other crates' types."""
+    for block in item.parts(item.json["inner"]["trait"]["implementations"]):
+        content = block.json["inner"]["impl"]
+        is_own_type = str(content["for"].get("resolved_path", {}).get("id")) in item.crate["index"]
+        # rustdoc repeats a blanket implementation for each type that it covers.
+        if not is_own_type and not content["blanket_impl"]:
+            yield f"{path} impl{generics(content['generics'])} {named(content['trait'])} for {type_of(content['for'])}"
 
 
 def promises(lines: list[str]) -> set[str]:

@@ -26,7 +26,8 @@ fn run(change: impl FnOnce(&mut RunOptions)) -> Run {
     let step = |fault| FaultStep { at: Duration::from_secs(1), number: 1, kind: FaultKind::Isolate, fault };
     let steps = vec![step(Fault::IsolateLeader), step(Fault::HealLinks)];
     let plan = Plan { steps, duration: Duration::from_secs(2) };
-    let run = world.run(runner::run(cluster, plan, options, random, recorder, |_| {})).unwrap();
+    let run =
+        world.run(runner::run(cluster, plan, options, random, recorder, |_| {})).expect("the run completes");
     world.end();
     run
 }
