@@ -19,6 +19,8 @@ use rpc_core::driver::fault::LinkFaults;
 use rpc_core::driver::usage::Usage;
 use rpc_core::runtime::Instant;
 
+use super::keys::store_quota::Quota;
+
 /// Facts about this node that its program sets and operators see.
 pub(crate) struct ClusterState {
     started: Instant,
@@ -31,7 +33,7 @@ pub(crate) struct ClusterState {
     pub(super) http_url: OnceLock<String>,
     pub(crate) removal: removal::Removal,
     pub(crate) silences: silence::Silences,
-    pub(crate) quota: alarms::Quota,
+    pub(crate) quota: Quota,
     pub(crate) sizing: size::Sizing,
     pub(crate) shown_keys: Arc<keys::ShownKeys>,
 }
@@ -45,7 +47,7 @@ impl ClusterState {
             http_url: OnceLock::new(),
             removal: removal::Removal::default(),
             silences: silence::Silences::default(),
-            quota: alarms::Quota::default(),
+            quota: Quota::default(),
             sizing: size::Sizing::default(),
             shown_keys: Arc::default(),
         }

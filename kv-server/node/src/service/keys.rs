@@ -13,6 +13,7 @@ pub(crate) mod read;
 pub(super) mod results;
 mod sessions;
 mod space;
+pub(crate) mod store_quota;
 pub(super) mod txn;
 pub(super) mod write;
 

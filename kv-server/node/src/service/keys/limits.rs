@@ -9,11 +9,11 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::growth::{Effects, Proposed};
 use super::lock_reserve::LockReserve;
+use super::store_quota::Quota;
 use crate::replica::in_flight::{InFlight, Usage};
 use crate::replica::memory_budget::{self, MemoryBudget};
 use crate::replica::quotas::{ActiveQuota, PrefixQuota, PrefixQuotas, QuotaUse};
 use crate::replica::workers::Workers;
-use crate::service::cluster::alarms::Quota;
 use crate::service::{Running, aside};
 
 /// The parts of a node that decide whether a write has space.

@@ -1,4 +1,7 @@
-//! Reads of keys, at the present and at earlier revisions.
+//! Get and range reads, of the present keys and at earlier revisions.
+//!
+//! A linearizable read first waits until this node has applied all that the leader has committed. In a standby cluster, it also
+//! waits for the source.
 
 use std::io;
 
