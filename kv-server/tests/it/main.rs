@@ -44,6 +44,7 @@ mod port;
 mod readiness;
 mod releases;
 mod run;
+mod scenarios;
 mod simulation;
 mod size;
 mod space;
