@@ -673,15 +673,15 @@ impl Write {
     async fn send_checked(mut self, op: &WriteOp) -> Result<WriteReply, WriteError> {
         self.has_other_orders =
             matches!(op, WriteOp::Txn(txn) if txn.conditions.len() > 1 || txn.changes.len() > 1);
-        let request = |Names { cluster, session, sequence, floor }| WriteRequest {
+        let request = |WriteId { cluster, session, sequence, floor }| WriteRequest {
             cluster,
             session,
             sequence,
             floor,
             op: op.clone(),
         };
-        let call = |node: &KvClient, names| node.write(request(names));
-        let local = |node: &dyn LocalNode, call, names| node.write(call, request(names));
+        let call = |node: &KvClient, write_id| node.write(request(write_id));
+        let local = |node: &dyn LocalNode, call, write_id| node.write(call, request(write_id));
         let answer = self.settle(call, local, |answer: &WriteAnswer| answer.leader.as_ref()).await?;
         Ok(answer.reply)
     }
@@ -693,8 +693,8 @@ impl Write {
     /// Fails if no answer settled the write.
     pub(crate) async fn settle<C, R>(
         mut self,
-        call: impl Fn(&C, Names) -> Call<R, KvError>,
-        local: impl Fn(&dyn LocalNode, LocalCall, Names) -> Option<LocalAnswer<R>>,
+        call: impl Fn(&C, WriteId) -> Call<R, KvError>,
+        local: impl Fn(&dyn LocalNode, LocalCall, WriteId) -> Option<LocalAnswer<R>>,
         leader: fn(&R) -> Option<&Hint>,
     ) -> Result<R, WriteError>
     where
@@ -703,11 +703,12 @@ impl Write {
     {
         let client = self.client.clone();
         let (inner, id, sequence) = (&client.inner, self.id, self.token.sequence);
-        let names = || {
+        let write_id = || {
             let floor = inner.sessions().floor(id).clamp(1, sequence);
-            Names { cluster: id.cluster, session: id.session, sequence, floor }
+            WriteId { cluster: id.cluster, session: id.session, sequence, floor }
         };
-        let call = client.anywhere(|node: &C| call(node, names()), |node, call| local(node, call, names()));
+        let call =
+            client.anywhere(|node: &C| call(node, write_id()), |node, call| local(node, call, write_id()));
         let begun = inner.runtime().boot_time();
         self.end = WriteEnd::Unknown;
         match client.request(Kind::Write, self.deadline, call).await {
@@ -780,7 +781,7 @@ impl Write {
 
 /// Identification of a write, as requests carry it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Names {
+pub(crate) struct WriteId {
     pub(crate) cluster: u128,
     pub(crate) session: u64,
     pub(crate) sequence: u64,

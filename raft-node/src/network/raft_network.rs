@@ -1,8 +1,8 @@
-//! openraft's network: sends its requests to other members as calls.
+//! openraft's network: sends its requests to other members as calls of `rpc-core`, over UDP.
 //!
 //! Every failure is reported to openraft as *unreachable*, and openraft then backs off. rpc-core has already
 //! repeated lost packets at that point. There are three clients per member, so that urgent messages do not
-//! wait behind others: heartbeats use the control lane, entries the normal lane, and snapshots the bulk lane.
+//! wait behind others: heartbeats use the control lane (the highest priority), entries the normal lane, and snapshots the bulk lane.
 
 use std::fmt;
 use std::future::{Future, poll_fn, ready};

@@ -4,7 +4,7 @@ use crate::api::{
     AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthQuestion, AuthToken, Credentials,
     KvAuthClient,
 };
-use crate::client::{Client, Names, Write};
+use crate::client::{Client, Write, WriteId};
 use crate::outcome::{Refusal, WriteError};
 use crate::request::retry::Kind;
 
@@ -37,7 +37,7 @@ impl Client {
 
 impl Write {
     async fn change_auth(self, change: &AuthChange) -> Result<AuthChanged, WriteError> {
-        let call = |node: &KvAuthClient, Names { cluster, session, sequence, floor }| {
+        let call = |node: &KvAuthClient, WriteId { cluster, session, sequence, floor }| {
             let change = change.clone();
             node.auth_change(AuthChangeRequest { cluster, session, sequence, floor, change })
         };

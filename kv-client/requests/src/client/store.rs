@@ -15,7 +15,7 @@ use crate::api::{
     LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest,
     RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
-use crate::client::{Client, Names, Write};
+use crate::client::{Client, Write, WriteId};
 use crate::compat::local::{LocalCall, LocalNode};
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::request::retry::Kind;
@@ -219,8 +219,8 @@ impl Write {
     }
 }
 
-fn commit_request(names: Names, transaction: &Transaction) -> CommitRequest {
-    let Names { cluster, session, sequence, floor } = names;
+fn commit_request(names: WriteId, transaction: &Transaction) -> CommitRequest {
+    let WriteId { cluster, session, sequence, floor } = names;
     CommitRequest { cluster, session, sequence, floor, transaction: transaction.clone() }
 }
 

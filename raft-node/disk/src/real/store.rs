@@ -1,6 +1,7 @@
-//! Store on a real disk: a journal, its combined changes in memory, and the database below.
+//! The store of the Raft log and the state: sled, behind a journal.
 //!
-//! Most values are written once: rows of the database refer to the journal, whose files stay until no row
+//! A sync appends the changes to the journal, which is a write-ahead log. They also stay in memory until a *save* writes them to
+//! sled (`database`). Most values are written only once: their rows in sled point into the journal, whose files stay until no row
 //! refers to them.
 
 mod group;

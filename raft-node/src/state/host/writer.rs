@@ -230,7 +230,7 @@ impl<S: StateMachine> Writer<'_, S> {
         Ok(Reply::Expired { count: sessions + done + u64::from(is_unfinished) })
     }
 
-    /// As [`Writer::apply_body`], for an entry that has only set the clock so far.
+    /// As [`Writer::apply_body`]. If it meets a damaged row before it has changed anything, the entry is tried again after the repair.
     fn apply_repeatable(&mut self, index: u64, wall_ms: u64, body: &Bytes) -> io::Result<Record> {
         let progress = |replica: &Replica| {
             (replica.tree.changed_size, replica.head.timeline.as_ref().map(|timeline| timeline.oldest))

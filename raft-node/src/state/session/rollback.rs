@@ -8,8 +8,8 @@
 //! - **The resolve is first.** It leaves a *tombstone* in the place of that record. Any later copy of the write finds the
 //!   tombstone, and is not applied ([`super::outcome`]).
 //!
-//! The tombstone is removed when the floor of the session passes it, or with the session. A write below the floor or without a
-//! session is refused, so the rollback is final.
+//! The tombstone is removed with its session, or when the client reports that it has all answers up to there (the session's *floor*).
+//! A write below the floor or without a session is refused, and ids of sessions are not reused. So the rollback is final.
 
 use bytes::Bytes;
 use raft_types::Numbering;
@@ -33,7 +33,8 @@ impl Sessions {
             return reply;
         }
 
-        // A copy of the client has used this number for another write, whose record already keeps this one from being applied.
+        // Two processes that were cloned from one, as from a snapshot of a virtual machine, give their next writes the same number,
+        // with different random stamps. Only one write of a number is applied, so the record of the rival serves as the tombstone.
         let numbering = Numbering::of(session);
         if let Some(rival) = found.rival(numbering, sequence) {
             // A resolve with a floor is the last attempt of a write. Its client must leave the session: after a settled

@@ -1,4 +1,8 @@
-//! Packets that are not acknowledged yet, and when they count as lost (RFC 9002).
+//! Retransmission over UDP, as in QUIC (RFC 9002): tracks the packets that are not acknowledged yet, and decides when they are lost.
+//!
+//! A packet is lost if later ones were acknowledged ([`Recovery::on_ack`]). If no acknowledgement comes at all, the probe timeout
+//! (PTO) fires ([`Recovery::on_timeout`]). Either way its frames are sent again, in a new packet. `acks` sends the acknowledgements,
+//! and `callee` drops repeated requests.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -434,6 +438,7 @@ impl Recovery {
         self.probes = PROBES;
         // The timer must not fire again before a probe is sent.
         self.last_sent = now;
+        // Send the contents of the oldest unacknowledged packets again.
         for packet in self.sent.iter().filter(|packet| packet.live).take(PROBES as usize) {
             frames.extend_from_slice(&packet.frames);
         }

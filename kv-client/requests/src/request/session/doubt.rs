@@ -1,6 +1,6 @@
-//! Rule that makes the outcome of a write honest, for the client and for the HTTP port of a node.
+//! Decides between *not committed* and *unknown*, for the client and for the HTTP port of a node.
 //!
-//! An outcome belongs to (session, sequence), never to one attempt: once any attempt may have reached a proposer, no later
+//! An outcome belongs to (session, sequence), never to one attempt: once any attempt may have reached a log, no later
 //! refusal makes the write *not committed*.
 
 use rpc_core::rpc::{CallOutcome, RpcError};
