@@ -18,6 +18,35 @@ fn the_reading_order_leads_through_files_that_exist() {
     }
 }
 
+/// An excerpt is a block of code after a link and a colon. A line of dots in it stands for omitted lines.
+#[test]
+fn the_excerpts_of_the_tour_match_their_files() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/internals");
+    let tour = std::fs::read_to_string(folder.join("tour.md")).unwrap();
+    let unindented =
+        |text: &str| text.lines().map(|line| format!("\n{}", line.trim())).collect::<String>() + "\n";
+
+    let parts: Vec<&str> = tour.split("```").collect();
+    let mut count = 0;
+    for pair in parts.chunks_exact(2) {
+        let (language, block) = pair[1].split_once('\n').unwrap();
+        let Some(prose) = pair[0].strip_suffix(")):\n\n") else {
+            assert_ne!(language, "rust", "this code names no file:\n{block}");
+            continue;
+        };
+        let path = prose.rsplit_once("](").unwrap().1;
+        let source = unindented(&std::fs::read_to_string(folder.join(path)).unwrap());
+        let mut rest = source.as_str();
+        for piece in block.split("// ...\n").map(unindented) {
+            let start = rest.find(&piece).unwrap_or_else(|| panic!("{path} no longer has:{piece}"));
+            rest = &rest[start + piece.len() - 1..];
+        }
+        count += 1;
+    }
+    assert!(count >= 15, "{count} excerpts");
+    assert!(tour.split_whitespace().count() <= 2_500, "the tour is too long");
+}
+
 #[test]
 fn links_lead_to_pages_and_headings() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap();
