@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::command::Command;
-use crate::config::{LOG_KEPT_SIZE_MAX, LogRetention};
+use crate::config::{LOG_KEPT_SIZE_MAX, LogRetention, NodeConfig};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::observe::status::Phase;
 use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle};
@@ -21,6 +21,7 @@ use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
 use crate::state::entry::Order;
 use crate::state::levels::FOUNDING_LEVEL;
+use crate::storage::space::DiskSpace;
 use crate::types::LogId;
 
 mod cleanup;
@@ -106,13 +107,15 @@ async fn stand(lifecycle: Arc<Lifecycle>, running: Running) {
     let now = lifecycle.runtime.now();
     // Another member may know a later position of this node's log than the last leader does. In that case,
     // this node must not vote.
-    if has_last_leader_ended(&lifecycle, &running, now + lifecycle.guard.left(now)).await
+    if has_last_leader_ended(&lifecycle.log, &lifecycle.runtime, &running, now + lifecycle.guard.left(now))
+        .await
         && lifecycle.hear_voters(&running).await
         && lifecycle.contacts.is_whole()
     {
         lifecycle.guard.release();
     }
-    let wait = lifecycle.guard.left(lifecycle.runtime.now()) + head_start(&lifecycle);
+    let wait =
+        lifecycle.guard.left(lifecycle.runtime.now()) + head_start(&lifecycle.config, &lifecycle.space);
     if lifecycle.pause(wait).await && lifecycle.may_stand() {
         running.raft.runtime_config().elect(true);
         if lifecycle.freshness.led_at().is_none() {
@@ -134,8 +137,8 @@ async fn replace_silent_leader(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut over = None;
     loop {
         let led_at = lifecycle.freshness.led_at().filter(|at| Some(*at) != over);
-        let wait =
-            led_at.map_or(patience, |at| at + patience - lifecycle.runtime.now()) + head_start(&lifecycle);
+        let wait = led_at.map_or(patience, |at| at + patience - lifecycle.runtime.now())
+            + head_start(&lifecycle.config, &lifecycle.space);
         // A random delay keeps candidates apart.
         let spread = timers.heartbeat * (lifecycle.runtime.random_u64() % 8) as u32 / 8;
         if !lifecycle.pause(wait + spread).await {
@@ -155,8 +158,8 @@ async fn replace_silent_leader(lifecycle: Arc<Lifecycle>, running: Running) {
 /// Returns the time that this node leaves to the other candidates before it requests votes. As the leader, a
 /// node with a full disk would refuse writes. It is still a candidate, because it may be the only one that has
 /// all committed entries.
-fn head_start(lifecycle: &Lifecycle) -> Duration {
-    if lifecycle.space.shortage().is_some() { lifecycle.config.timers.heartbeat * 3 } else { Duration::ZERO }
+fn head_start(config: &NodeConfig, space: &DiskSpace) -> Duration {
+    if space.shortage().is_some() { config.timers.heartbeat * 3 } else { Duration::ZERO }
 }
 
 /// Logs every change of role, term and leader. Stops the node when openraft has stopped.
@@ -256,7 +259,7 @@ async fn found(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) 
         proposals.order(running, &order, lifecycle.runtime.now() + DUTY_TIMEOUT).await;
     } else {
         propose(
-            lifecycle,
+            &lifecycle.runtime,
             running,
             proposals,
             Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms },
@@ -274,7 +277,7 @@ async fn expire(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Prop
             if !running.leads() || lifecycle.host.sessions().expiry_ms.is_none_or(|due_ms| due_ms > time_ms) {
                 break;
             }
-            propose(&lifecycle, &running, &proposals, Command::Expire { time_ms }).await;
+            propose(&lifecycle.runtime, &running, &proposals, Command::Expire { time_ms }).await;
         }
     }
 }
@@ -347,14 +350,14 @@ async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
             continue;
         }
         lifecycle.runtime.trace(|| format!("the log shall begin at {begin}"));
-        if !cleanup::purge_log(&lifecycle, &running, begin - 1).await {
+        if !cleanup::purge_log(&lifecycle.host, &running, begin - 1).await {
             return;
         }
     }
 }
 
-async fn propose(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, command: Command) {
-    let deadline: Instant = lifecycle.runtime.now() + DUTY_TIMEOUT;
+async fn propose(runtime: &Runtime, running: &Running, proposals: &Proposals, command: Command) {
+    let deadline: Instant = runtime.now() + DUTY_TIMEOUT;
     match command.encode() {
         // The result does not matter: the next check looks at the state again.
         Ok(bytes) => drop(proposals.propose_bytes(running, bytes, deadline).await),

@@ -893,7 +893,7 @@ impl<S: StateMachine> Node<S> {
             if leads_others(running) {
                 // A cluster that elects no leader in this time has lost its quorum.
                 let deadline = deadline.min(transfer_deadline(running));
-                let handed = self.enter(transfer_leadership(lifecycle, running, None, deadline)).await;
+                let handed = self.enter(transfer_leadership(running, None, deadline)).await;
                 if let Err(refusal) = handed {
                     tracing::warn!(%refusal, "could not hand over leadership");
                 }

@@ -98,7 +98,7 @@ impl Node for PortNode {
     }
 
     fn disk_stall(&self) -> Option<String> {
-        match self.service()?.audit_fault() {
+        match self.service()?.admission.audit_fault() {
             Some(fault @ Fault::Blocked(_)) => Some(fault.to_string()),
             _ => readiness::stall(&self.started()?.running.node),
         }

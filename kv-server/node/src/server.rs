@@ -263,7 +263,7 @@ impl Server {
             &self.peer,
             self.service.awaited_count(),
             self.service.requests(),
-            self.service.failed_writes(),
+            self.service.admission.failed_writes(),
             self.service.cluster.quota.size_max(),
         )
     }
@@ -312,7 +312,7 @@ impl Server {
     /// Refuses the requests of clients over UDP, except those for the state of the node. Call this before anything is
     /// awaited after the start. Without a key, it does not keep out a program that poses as a member.
     pub fn serve_members_only(&self) {
-        self.service.serve_members_only();
+        self.service.admission.serve_members_only();
     }
 
     /// Lets the tasks of `runtime` serve requests, apart from consensus. Call this before anything is awaited after the

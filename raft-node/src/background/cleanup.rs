@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use rpc_core::runtime::Runtime;
 
 use super::{DUTY_TIMEOUT, ticks};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::proposals::Proposals;
+use crate::state::any_machine::AnyHost;
 
 /// Time between two attempts to repair the lost versions. A member that has them may be back.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,28 +22,27 @@ const TICK_PAUSE: Duration = Duration::from_millis(250);
 pub(super) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     tokio::select! {
         biased;
-        () = keep_purging(&lifecycle, &running) => {}
+        () = keep_purging(&lifecycle.host, &lifecycle.runtime, &running) => {}
         () = tend_lost_versions(&lifecycle, &running, &proposals) => {}
     }
 }
 
-async fn keep_purging(lifecycle: &Lifecycle, running: &Running) {
+async fn keep_purging(host: &AnyHost, runtime: &Runtime, running: &Running) {
     loop {
-        let last = lifecycle.host.damage().purge_asked().await;
+        let last = host.damage().purge_asked().await;
         let is_purged = running.metrics.borrow_watched().purged.is_some_and(|purged| purged.index >= last);
-        if is_purged || lifecycle.host.applied().index() < Some(last) {
+        if is_purged || host.applied().index() < Some(last) {
             continue;
         }
         // If this fails, the next round of repairs asks again.
-        if lifecycle.runtime.timeout(DUTY_TIMEOUT, purge_log(lifecycle, running, last)).await.unwrap_or(false)
-        {
-            lifecycle.host.damage().note_repair(&format!("the log up to entry {last}"), "the saved state");
+        if runtime.timeout(DUTY_TIMEOUT, purge_log(host, running, last)).await.unwrap_or(false) {
+            host.damage().note_repair(&format!("the log up to entry {last}"), "the saved state");
         }
     }
 }
 
 /// Purges the entries up to `last`, which is applied. Returns false if Raft has stopped.
-pub(super) async fn purge_log(lifecycle: &Lifecycle, running: &Running, last: u64) -> bool {
+pub(super) async fn purge_log(host: &AnyHost, running: &Running, last: u64) -> bool {
     // The whole state is saved first. Snapshots that end before this index are useless from now on.
     let mut metrics = running.metrics.clone();
     if running.raft.trigger().snapshot().await.is_err()
@@ -49,7 +50,7 @@ pub(super) async fn purge_log(lifecycle: &Lifecycle, running: &Running, last: u6
     {
         return false;
     }
-    lifecycle.host.snapshots.set_log_purged(last);
+    host.snapshots.set_log_purged(last);
     running.raft.trigger().purge_log(last).await.is_ok()
 }
 
@@ -75,7 +76,7 @@ async fn tend_lost_versions(lifecycle: &Lifecycle, running: &Running, proposals:
 async fn drop_lost_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
     tracing::warn!("the oldest history is dropped early, because a version in it is damaged");
     while lifecycle.host.lost_version_count() > 0 && running.leads() {
-        let has_more = ticks::tick(lifecycle, running, proposals, true).await;
+        let has_more = ticks::tick(&lifecycle.runtime, running, proposals, true).await;
         if !has_more && !lifecycle.pause(TICK_PAUSE).await {
             return;
         }

@@ -12,11 +12,13 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 
+use crate::config::NodeConfig;
 use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::plant;
 use crate::requests::membership::is_half_changed;
+use crate::state::any_machine::AnyHost;
 use crate::state::registry::address_in;
 use crate::types::Member;
 
@@ -86,7 +88,7 @@ async fn moved(
         let (there, here) = join(ask(&written.address), ask(&found.address)).await;
         let is_member = |other: &Introduction| other.name.incarnation == incarnation;
         // An operator may name a new address while the old one still works.
-        let is_ordered = is_ordered(lifecycle, *id, &found.address);
+        let is_ordered = is_ordered(&lifecycle.host, *id, &found.address);
         if there.as_ref().is_some_and(is_member) && !is_ordered
             || here.as_ref().is_some_and(|it| !is_member(it))
         {
@@ -94,7 +96,7 @@ async fn moved(
             continue;
         }
         let is_named = match here {
-            Some(other) => is_ordered || is_address_of(lifecycle, &other, &found.address),
+            Some(other) => is_ordered || is_address_of(&lifecycle.config, &other, &found.address),
             // Behind NAT, a node may not reach itself. Another member has reached it.
             None => *id == running.name.id && found.is_only,
         };
@@ -108,20 +110,18 @@ async fn moved(
 }
 
 /// Returns whether an operator has set `address` as a peer URL of the member to which a node belongs.
-fn is_ordered(lifecycle: &Lifecycle, node: u64, address: &str) -> bool {
-    let (_, _, registry) = lifecycle.host.members();
+fn is_ordered(host: &AnyHost, node: u64, address: &str) -> bool {
+    let (_, _, registry) = host.members();
     registry.of_node(node).is_some_and(|member| member.peer_urls.iter().any(|url| address_in(url) == address))
 }
 
 /// Returns whether the node that has answered at `address` has it in its settings. While host names are outdated, it
 /// may also answer under the name of another member.
-fn is_address_of(lifecycle: &Lifecycle, other: &Introduction, address: &str) -> bool {
+fn is_address_of(config: &NodeConfig, other: &Introduction, address: &str) -> bool {
     match &other.address {
         Some(own) => own == address || plant::ADDRESS_BY_GUESS.is_planted(),
         // The first version gives no address, so this node's list speaks for it.
-        None => {
-            other.info.is_none() && lifecycle.config.members.contains(&(other.configured, address.to_owned()))
-        }
+        None => other.info.is_none() && config.members.contains(&(other.configured, address.to_owned())),
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use rpc_core::endpoint::Lane;
+use rpc_core::runtime::Runtime;
 
 use super::DUTY_TIMEOUT;
 use crate::lifecycle::{Lifecycle, Running};
@@ -45,7 +46,7 @@ async fn adjust(
     let has_set_size = lifecycle.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
     let mut wanted = None;
     if !has_set_size {
-        ask_members(lifecycle, running, budgets).await;
+        ask_members(&lifecycle.runtime, running, budgets).await;
         let budget = budgets.values().fold(lifecycle.history_budget(), |least, other| HistoryBudget {
             size_max: least.size_max.min(other.size_max),
             memory_max: least.memory_max.min(other.memory_max),
@@ -59,9 +60,9 @@ async fn adjust(
     }
 }
 
-async fn ask_members(lifecycle: &Lifecycle, running: &Running, budgets: &mut BTreeMap<u64, HistoryBudget>) {
+async fn ask_members(runtime: &Runtime, running: &Running, budgets: &mut BTreeMap<u64, HistoryBudget>) {
     let members = running.others();
-    let deadline = lifecycle.runtime.now() + running.network.answer_timeout();
+    let deadline = runtime.now() + running.network.answer_timeout();
     let ask = |member| running.network.call(member, method::HISTORY_BUDGET, Lane::Control, deadline, ());
     let answers = join_all(members.iter().map(ask)).await;
     budgets.retain(|id, _| members.iter().any(|member| member.name.id == *id));

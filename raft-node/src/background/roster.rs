@@ -39,7 +39,7 @@ pub(super) async fn publish(lifecycle: Arc<Lifecycle>, running: Running) {
         {
             continue;
         }
-        if is_published(&lifecycle, &running, &profile) {
+        if is_published(&lifecycle.config, &lifecycle.host, &running, &profile) {
             pause = IDLE_PAUSE;
             continue;
         }

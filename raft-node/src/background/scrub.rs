@@ -11,6 +11,7 @@ use crate::host::StoredRows;
 use crate::lifecycle::Lifecycle;
 use crate::plant;
 use crate::requests::defragment;
+use crate::state::any_machine::AnyHost;
 use crate::state::damage::Suspect;
 use crate::storage::log::record::{decode_meta, encode_meta};
 use crate::storage::log::stored::StoredLog;
@@ -90,13 +91,13 @@ async fn make_pass(lifecycle: &Lifecycle) -> io::Result<Pass> {
     let mut next = Some(0);
     while let Some(from) = next.filter(|from| *from <= last_index) {
         let scanned = step(lifecycle, move |_, log| log.scan(from)).await?;
-        repair(lifecycle, scanned.suspects).await?;
+        repair(&lifecycle.host, scanned.suspects).await?;
         next = scanned.next;
     }
     let mut next = Some(Bytes::new()).filter(|_| !plant::COLD_DATA_UNREAD.is_planted());
     while let Some(from) = next {
         let scanned = step(lifecycle, move |rows, _| rows.scan(&from)).await?;
-        repair(lifecycle, scanned.suspects).await?;
+        repair(&lifecycle.host, scanned.suspects).await?;
         next = scanned.next.map(|key| StoredRows::skip_versions_after(revision, key));
     }
 
@@ -140,10 +141,10 @@ async fn step<T: Send + 'static>(
     if goes_on { Ok(result) } else { Err(io::ErrorKind::Interrupted.into()) }
 }
 
-async fn repair(lifecycle: &Lifecycle, suspects: Vec<Suspect>) -> io::Result<()> {
+async fn repair(host: &AnyHost, suspects: Vec<Suspect>) -> io::Result<()> {
     if suspects.is_empty() {
         return Ok(());
     }
-    lifecycle.host.damage().add(suspects);
-    if lifecycle.host.damage().all_repaired().await { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+    host.damage().add(suspects);
+    if host.damage().all_repaired().await { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use super::{DUTY_TIMEOUT, ticks};
 use crate::lifecycle::{Lifecycle, Running};
@@ -37,19 +37,21 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals
         let mut wait = INTERVAL;
         if is_full && leads {
             let tries_earlier = tried_at.is_none_or(|at| now >= at + EARLIER_VERSION_PAUSE);
-            match find_successor(&lifecycle, &running, tries_earlier).await {
+            match find_successor(&lifecycle.runtime, &running, tries_earlier).await {
                 Successor::Ready(id, disk) => {
                     if disk == MemberDisk::Unreported {
                         tried_at = Some(now);
                     }
-                    give_way(&lifecycle, &running, id).await;
+                    give_way(&running, id).await;
                 }
                 Successor::Behind => wait = lifecycle.config.timers.heartbeat,
-                Successor::None => ticks::free_space(&lifecycle, &running, &proposals).await,
+                Successor::None => {
+                    ticks::free_space(&lifecycle.host, &lifecycle.runtime, &running, &proposals).await
+                }
             }
         }
         let has_paused = reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE);
-        if is_full && (has_paused || defragment::is_due(&lifecycle)) {
+        if is_full && (has_paused || defragment::is_due(&lifecycle.disk, &lifecycle.host)) {
             reclaimed = Some((now, applied));
             if let Err(error) = defragment::begin(&lifecycle).await {
                 tracing::warn!(%error, "the space of deleted keys is not usable yet");
@@ -77,10 +79,10 @@ enum Successor {
     None,
 }
 
-async fn find_successor(lifecycle: &Lifecycle, running: &Running, tries_earlier: bool) -> Successor {
+async fn find_successor(runtime: &Runtime, running: &Running, tries_earlier: bool) -> Successor {
     let patience = running.network.answer_timeout();
     let asked = acknowledging(running, patience);
-    let mut disks = disks_of(running, asked, lifecycle.runtime.now() + patience).await;
+    let mut disks = disks_of(running, asked, runtime.now() + patience).await;
     let metrics = running.metrics.borrow_watched();
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     disks.retain(|id, _| voters.contains(id));
@@ -107,9 +109,9 @@ fn choose(
     ready.map_or(Successor::Behind, |(id, disk)| Successor::Ready(*id, *disk))
 }
 
-async fn give_way(lifecycle: &Lifecycle, running: &Running, successor: u64) {
-    let deadline = lifecycle.runtime.now() + DUTY_TIMEOUT;
-    match transfer_leadership(lifecycle, running, Some(successor), deadline).await {
+async fn give_way(running: &Running, successor: u64) {
+    let deadline = running.network.runtime.now() + DUTY_TIMEOUT;
+    match transfer_leadership(running, Some(successor), deadline).await {
         Ok(leader) => tracing::warn!(leader, "the disk is full: another member leads now"),
         Err(refusal) => tracing::warn!(%refusal, "the disk is full, and no other member took the lead"),
     }

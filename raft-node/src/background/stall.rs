@@ -73,7 +73,7 @@ async fn hand_over(lifecycle: Arc<Lifecycle>, running: Running) {
         return;
     }
 
-    match transfer_leadership(&lifecycle, &running, None, transfer_deadline(&running)).await {
+    match transfer_leadership(&running, None, transfer_deadline(&running)).await {
         Ok(leader) => tracing::warn!(leader, "the disk is stalled: another member leads now"),
         Err(refusal) => {
             tracing::warn!(%refusal, "the disk is stalled, and no other member has taken the lead yet")

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rpc_core::runtime::Runtime;
+
 use crate::command::Reply;
 use crate::consensus::clock::IDLE_TICK_INTERVAL;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions::capacity;
+use crate::state::any_machine::AnyHost;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::levels::{LARGE_LEVEL, LONG_STEPS_LEVEL};
 use crate::state::session::lifetime;
@@ -31,7 +34,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
         if due_ms.is_none() && !needs_tick(&lifecycle, &running) {
             continue;
         }
-        let has_more = tick(&lifecycle, &running, &proposals, false).await;
+        let has_more = tick(&lifecycle.runtime, &running, &proposals, false).await;
         lifecycle.host.between_rounds().await;
         let due_ms = lifecycle.host.due_ms().ok().flatten();
         let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(lifecycle.host.applied().time_ms));
@@ -50,7 +53,7 @@ fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
     let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
     let sessions = host.sessions();
     let has_short_sessions = lifetime::shortened(sessions.sessions, capacity(host)).is_some();
-    if has_short_sessions || is_history_crowded(lifecycle) {
+    if has_short_sessions || is_history_crowded(&lifecycle.host) {
         return true;
     }
 
@@ -62,11 +65,9 @@ fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
 }
 
 /// Returns whether the history is above its limits or was cut short. That ends within minutes of the cluster clock.
-fn is_history_crowded(lifecycle: &Lifecycle) -> bool {
-    let history = lifecycle.host.history_use();
-    lifecycle.host.has_excess_history()
-        || history.size > lifecycle.host.history_limits().size_max
-        || history.cut_to_ms.is_some()
+fn is_history_crowded(host: &AnyHost) -> bool {
+    let history = host.history_use();
+    host.has_excess_history() || history.size > host.history_limits().size_max || history.cut_to_ms.is_some()
 }
 
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
@@ -81,11 +82,8 @@ async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Pro
 }
 
 /// Removes the history, because the disk is full.
-pub(crate) async fn free_space(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
-    while lifecycle.host.level() > 0
-        && lifecycle.host.has_history()
-        && tick(lifecycle, running, proposals, true).await
-    {}
+pub(crate) async fn free_space(host: &AnyHost, runtime: &Runtime, running: &Running, proposals: &Proposals) {
+    while host.level() > 0 && host.has_history() && tick(runtime, running, proposals, true).await {}
 }
 
 /// Advances the cluster clock by `time` at once. Returns whether that is known to be committed.
@@ -99,13 +97,13 @@ pub(crate) async fn skip(lifecycle: &Lifecycle, proposals: &Proposals, time: Dur
 
 /// Proposes a tick. Returns whether there is more work.
 pub(super) async fn tick(
-    lifecycle: &Lifecycle,
+    runtime: &Runtime,
     running: &Running,
     proposals: &Proposals,
     frees_space: bool,
 ) -> bool {
-    let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space };
-    let reply = proposals.order(running, &order, lifecycle.runtime.now() + TIMEOUT).await;
+    let order = Order::Tick { wall_ms: runtime.wall_ms(), frees_space };
+    let reply = proposals.order(running, &order, runtime.now() + TIMEOUT).await;
     matches!(reply, Some(Reply::Expired { count }) if count > 0)
 }
 

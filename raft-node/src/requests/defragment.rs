@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use rpc_core::runtime::Instant;
 
+use crate::disk::Disk;
 use crate::lifecycle::Lifecycle;
+use crate::state::any_machine::AnyHost;
 
 /// Gives back the space of removed rows that is free without copying values, and returns when that is done.
 pub(crate) async fn save_removals(lifecycle: &Lifecycle) -> io::Result<()> {
-    save_state(lifecycle)?;
+    save_state(&lifecycle.host)?;
     lifecycle.disk.store.save_removals();
     lifecycle.log.sync().await?;
     wait_for_store(lifecycle).await
@@ -17,7 +19,7 @@ pub(crate) async fn save_removals(lifecycle: &Lifecycle) -> io::Result<()> {
 
 /// Begins to give back all space of removed rows. The store goes on with it in the background.
 pub(crate) async fn begin(lifecycle: &Lifecycle) -> io::Result<()> {
-    save_state(lifecycle)?;
+    save_state(&lifecycle.host)?;
     lifecycle.disk.store.reclaim();
     lifecycle.log.sync().await
 }
@@ -30,9 +32,9 @@ pub(crate) async fn run(lifecycle: &Lifecycle) -> io::Result<()> {
 }
 
 /// Returns whether so much was removed that a full disk should get its space back at once.
-pub(crate) fn is_due(lifecycle: &Lifecycle) -> bool {
-    let Ok(space) = lifecycle.disk.store.value_space() else { return false };
-    !space.is_reclaiming && lifecycle.host.removed_size().min(space.used) >= DUE_SIZE
+pub(crate) fn is_due(disk: &Disk, host: &AnyHost) -> bool {
+    let Ok(space) = disk.store.value_space() else { return false };
+    !space.is_reclaiming && host.removed_size().min(space.used) >= DUE_SIZE
 }
 
 /// Waits while the disk is nearly full and this node is about to get space back. Returns false if that lasts
@@ -40,7 +42,7 @@ pub(crate) fn is_due(lifecycle: &Lifecycle) -> bool {
 pub(crate) async fn wait_for_space(lifecycle: &Lifecycle, deadline: Instant) -> bool {
     let is_reclaiming = || lifecycle.disk.store.value_space().is_ok_and(|space| space.is_reclaiming);
     while lifecycle.space.shortage().is_some()
-        && (is_reclaiming() || is_due(lifecycle))
+        && (is_reclaiming() || is_due(&lifecycle.disk, &lifecycle.host))
         && lifecycle.space.is_critical()
     {
         if lifecycle.runtime.now() >= deadline || !lifecycle.pause(CHECK_PAUSE).await {
@@ -51,10 +53,10 @@ pub(crate) async fn wait_for_space(lifecycle: &Lifecycle, deadline: Instant) -> 
 }
 
 /// Passes all removals to the store.
-fn save_state(lifecycle: &Lifecycle) -> io::Result<()> {
+fn save_state(host: &AnyHost) -> io::Result<()> {
     // In this order, a removal in between is counted once too often instead of never.
-    lifecycle.host.reset_removed_size();
-    lifecycle.host.save()
+    host.reset_removed_size();
+    host.save()
 }
 
 async fn wait_for_store(lifecycle: &Lifecycle) -> io::Result<()> {

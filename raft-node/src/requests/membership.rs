@@ -14,7 +14,7 @@ use openraft::{ChangeMembers, ServerState};
 use raft_types::{Learner, MemberChange};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::Attempts;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::config::CONFIGURED_ID_MAX;
 use crate::lifecycle::{Lifecycle, Running};
@@ -29,6 +29,7 @@ use crate::requests::read_index;
 use crate::requests::space::{MemberDisk, disks_of};
 use crate::state::registry::Registration;
 use crate::storage::identity::NodeName;
+use crate::storage::log::LogStore;
 use crate::types::{Member, TypeConfig};
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
@@ -352,7 +353,7 @@ impl Work {
             if id == self.running.name.id {
                 // The next leader removes this one. Without a transfer, writes would wait for an election.
                 let deadline = deadline.min(transfer_deadline(&self.running));
-                if transfer_leadership(&self.lifecycle, &self.running, None, deadline).await.is_ok() {
+                if transfer_leadership(&self.running, None, deadline).await.is_ok() {
                     return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
                 }
             }
@@ -391,7 +392,7 @@ impl Work {
             }
         }
         let deadline = deadline.min(transfer_deadline(&self.running));
-        let led = transfer_leadership(&self.lifecycle, &self.running, id, deadline).await;
+        let led = transfer_leadership(&self.running, id, deadline).await;
         let leader = led.map_err(|refusal| match refusal {
             NodeRefusal::Deadline => {
                 ChangeError::Unfinished { step: "waiting for the new leader".to_owned() }
@@ -684,18 +685,17 @@ pub(crate) fn transfer_deadline(running: &Running) -> Instant {
 /// successor has failed. Therefore the next responding voter is asked if the current one has not taken over
 /// within two heartbeats, plus the time that messages to distant members take.
 pub(crate) async fn transfer_leadership(
-    lifecycle: &Lifecycle,
     running: &Running,
     to: Option<u64>,
     deadline: Instant,
 ) -> Result<u64, NodeRefusal> {
+    let (runtime, timers) = (&running.network.runtime, &running.network.timers);
     let own = running.name.id;
     if to == Some(own) {
         return Ok(own);
     }
-    let alive = acknowledging(running, lifecycle.config.timers.election_max);
-    let patience =
-        lifecycle.runtime.now() + lifecycle.config.timers.heartbeat * 2 + running.network.round_trips(1);
+    let alive = acknowledging(running, timers.election_max);
+    let patience = runtime.now() + timers.heartbeat * 2 + running.network.round_trips(1);
     let disks = disks_of(running, alive.iter().copied(), patience.min(deadline)).await;
     let successors = {
         let metrics = running.metrics.borrow_watched();
@@ -713,15 +713,14 @@ pub(crate) async fn transfer_leadership(
     for successor in successors.iter().cycle() {
         // Once a successor has started an election, this node is no longer the leader, and openraft ignores
         // the request.
-        lifecycle.runtime.trace(|| format!("transfer leadership to {successor}"));
+        runtime.trace(|| format!("transfer leadership to {successor}"));
         running.raft.trigger().transfer_leader(*successor).await.map_err(|_| NodeRefusal::NotMember)?;
         let handed = roles.wait_until(|roles| roles.current_leader.is_some_and(|leader| leader != own));
-        let patience =
-            lifecycle.runtime.now() + lifecycle.config.timers.heartbeat * 2 + running.network.round_trips(3);
-        match lifecycle.runtime.timeout_at(patience.min(deadline), handed).await {
+        let patience = runtime.now() + timers.heartbeat * 2 + running.network.round_trips(3);
+        match runtime.timeout_at(patience.min(deadline), handed).await {
             Ok(Ok(roles)) => return roles.current_leader.ok_or(NodeRefusal::NotLeader { leader: None }),
             Ok(Err(_)) => return Err(NodeRefusal::NotMember),
-            Err(_) if lifecycle.runtime.now() >= deadline => return Err(NodeRefusal::Deadline),
+            Err(_) if runtime.now() >= deadline => return Err(NodeRefusal::Deadline),
             Err(_) => tracing::debug!(successor, "leadership not taken over yet: asking the next voter"),
         }
     }
@@ -731,11 +730,12 @@ pub(crate) async fn transfer_leadership(
 /// Returns whether the last leader that this node followed reports that it is no longer the leader. Gives up
 /// at `deadline`.
 pub(crate) async fn has_last_leader_ended(
-    lifecycle: &Lifecycle,
+    log: &LogStore,
+    runtime: &Runtime,
     running: &Running,
     deadline: Instant,
 ) -> bool {
-    let vote = lifecycle.log.vote_saved();
+    let vote = log.vote_saved();
     if !vote.committed {
         // The vote may have been prepared for a candidate that did not win, while the node went on following
         // its leader.
@@ -747,7 +747,7 @@ pub(crate) async fn has_last_leader_ended(
     }
     let mut metrics = running.metrics.clone();
     let listed = metrics.wait_until(|metrics| metrics.membership_config.get_node(&id).is_some());
-    let leader = match lifecycle.runtime.timeout_at(deadline, listed).await {
+    let leader = match runtime.timeout_at(deadline, listed).await {
         Ok(Ok(metrics)) => metrics.membership_config.get_node(&id).map(|member| Target::of(id, member)),
         _ => None,
     };

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::ClientWriteError;
 use rpc_core::rpc::retry::Attempts;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 pub(crate) use self::capacity::Waiting;
@@ -27,15 +27,19 @@ use super::batcher::Batcher;
 use super::leader::{ROUTE_BACKOFF, ROUTE_PAUSE, Route, await_leader, refusal, route};
 use super::read_index;
 use crate::command::{BODY_SIZE_MAX, Reply, SMALL_BODY_SIZE_MAX};
+use crate::config::Timers;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
-use crate::observe::spans::TraceStep;
+use crate::observe::spans::{Spans, TraceStep};
 use crate::outcome::NodeRefusal;
 use crate::plant;
 use crate::requests::propose_error::{ProposeError, word_of};
+use crate::state::any_machine::AnyHost;
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL};
+use crate::storage::log::LogStore;
+use crate::storage::space::DiskSpace;
 
 mod alone;
 mod capacity;
@@ -45,7 +49,16 @@ mod repeats;
 
 /// Proposes commands on this node, or forwards them to the leader.
 pub(crate) struct Proposals {
+    /// Tells whether Raft runs, and who leads.
     lifecycle: Arc<Lifecycle>,
+    runtime: Runtime,
+    timers: Timers,
+    /// Maximum size of a command in bytes.
+    body_size_max: usize,
+    host: AnyHost,
+    log: LogStore,
+    space: Arc<DiskSpace>,
+    spans: Arc<Spans>,
     pub(crate) capacity: Capacity,
     repeats: Repeats,
     entries: Batcher<Entry>,
@@ -59,6 +72,13 @@ pub(crate) struct Proposals {
 impl Proposals {
     pub(crate) fn new(lifecycle: Arc<Lifecycle>) -> Self {
         Self {
+            runtime: lifecycle.runtime.clone(),
+            timers: lifecycle.config.timers.clone(),
+            body_size_max: lifecycle.config.limits.body_size_max,
+            host: lifecycle.host.clone(),
+            log: lifecycle.log.clone(),
+            space: Arc::clone(&lifecycle.space),
+            spans: Arc::clone(&lifecycle.spans),
             capacity: Capacity::new(lifecycle.runtime.clone(), lifecycle.config.limits.clone()),
             repeats: Repeats::default(),
             entries: entries::batcher(&lifecycle),
@@ -84,7 +104,7 @@ impl Proposals {
     pub(crate) async fn settled(&self) {
         // Polled, because a node stops only once, and an event would cost every proposal something.
         while !self.capacity.is_empty() {
-            self.lifecycle.runtime.sleep(ROUTE_PAUSE).await;
+            self.runtime.sleep(ROUTE_PAUSE).await;
         }
     }
 
@@ -94,11 +114,11 @@ impl Proposals {
         mut command: ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let runtime = &self.lifecycle.runtime;
+        let runtime = &self.runtime;
         let _admitted = self.admit(&command)?;
         // Leaves time for a last resolve to reach the log before the deadline.
         let time_left = deadline - runtime.now();
-        let resolve_at = deadline - (time_left / 4).min(self.lifecycle.config.timers.heartbeat * 2);
+        let resolve_at = deadline - (time_left / 4).min(self.timers.heartbeat * 2);
         let mut lost = false;
         // Permit for forwarded commands. Once acquired, it is kept until the command is settled.
         let mut place: Option<SemaphorePermit<'_>> = None;
@@ -127,10 +147,10 @@ impl Proposals {
                     continue;
                 }
                 Ok(Route::There(running, leader)) => {
-                    let span = self.lifecycle.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
+                    let span = self.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
                     let answer = forwards::forward(
                         &self.forwards,
-                        self.lifecycle.host.level(),
+                        self.host.level(),
                         running,
                         leader,
                         &command,
@@ -166,21 +186,21 @@ impl Proposals {
     /// Proposes an admitted command on this node, once.
     async fn attempt(&self, command: &ClientCommand, deadline: Instant) -> Result<Reply, ProposeError> {
         let running = self.lifecycle.running().ok_or(NodeRefusal::NotMember)?;
-        if self.lifecycle.host.cluster().is_none() {
+        if self.host.cluster().is_none() {
             // The founding command must be the first one in the log.
             return Err(NodeRefusal::NotLeader { leader: None }.into());
         }
-        if self.lifecycle.log.stall().is_blocked() {
+        if self.log.stall().is_blocked() {
             // The command is tried again, at the successor or after the stall.
             return Err(NodeRefusal::NotLeader { leader: running.other_leader() }.into());
         }
-        if self.lifecycle.runtime.now() >= deadline {
+        if self.runtime.now() >= deadline {
             return Err(NodeRefusal::Deadline.into());
         }
-        let span = self.lifecycle.spans.begin(|| TraceStep::Proposed);
+        let span = self.spans.begin(|| TraceStep::Proposed);
         let answer = match command {
             ClientCommand::Write { session, sequence, .. } => {
-                let (name, runtime) = ((*session, *sequence), &self.lifecycle.runtime);
+                let (name, runtime) = ((*session, *sequence), &self.runtime);
                 // As an argument, the future would be stored three times.
                 let propose = pin!(self.propose_in_turn(running, command, deadline));
                 self.repeats.share(name, runtime, deadline, propose).await
@@ -219,21 +239,21 @@ impl Proposals {
         // anything. A large write is checked after its turn has come, because the earlier ones need space too.
         if let ClientCommand::Write { body, .. } = command
             && running.leads()
-            && let Some(space) = self.lifecycle.space.shortage_for(body.len())
+            && let Some(space) = self.space.shortage_for(body.len())
         {
-            if !self.lifecycle.host.machine.frees_space(body) {
+            if !self.host.machine.frees_space(body) {
                 return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
             }
-            if !self.lifecycle.space.admits_delete(self.lifecycle.runtime.now()) {
+            if !self.space.admits_delete(self.runtime.now()) {
                 return Err(NodeRefusal::Busy.into());
             }
         }
-        let (wall_ms, clock_ms) = (self.lifecycle.runtime.wall_ms(), self.lifecycle.clock_ms(running));
+        let (wall_ms, clock_ms) = (self.runtime.wall_ms(), self.lifecycle.clock_ms(running));
         if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {
             // This node has not applied the entry yet that allows such commands.
             return Err(NodeRefusal::NotLeader { leader: None }.into());
         }
-        let max = self.lifecycle.config.limits.body_size_max;
+        let max = self.body_size_max;
         let bytes = command
             .encode(wall_ms, clock_ms)
             .map_err(|_| NodeRefusal::TooLarge { size: command.size(), max })?;
@@ -259,12 +279,12 @@ impl Proposals {
         bytes: Bytes,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
-        let runtime = &self.lifecycle.runtime;
+        let runtime = &self.runtime;
         let mut written = pin!(async { entries::propose(&self.entries, running, bytes).await.await });
         let begun = runtime.now();
         let mut now = begun;
         let written = loop {
-            let look = deadline.min(now + self.lifecycle.config.timers.election_max / 2);
+            let look = deadline.min(now + self.timers.election_max / 2);
             let written = runtime.timeout_at(look, written.as_mut()).await;
             if written.is_ok() || look == deadline {
                 break written;
@@ -278,7 +298,7 @@ impl Proposals {
         };
         Err(match written {
             Ok(Ok(Ok(response))) => {
-                self.lifecycle.log.timings().answered(response.log_id.index, begun);
+                self.log.timings().answered(response.log_id.index, begun);
                 return Ok(response.data);
             }
             Ok(Ok(Err(ClientWriteError::ForwardToLeader(forward)))) => {
@@ -325,10 +345,10 @@ impl Proposals {
         }
         let size = command.size();
         // Programs before these levels do not read larger entries.
-        if size > SMALL_BODY_SIZE_MAX && self.lifecycle.host.level() < LARGE_LEVEL {
+        if size > SMALL_BODY_SIZE_MAX && self.host.level() < LARGE_LEVEL {
             return Err(NodeRefusal::TooLarge { size, max: SMALL_BODY_SIZE_MAX });
         }
-        if size > BODY_SIZE_MAX && self.lifecycle.host.level() < HUGE_LEVEL {
+        if size > BODY_SIZE_MAX && self.host.level() < HUGE_LEVEL {
             return Err(NodeRefusal::TooLarge { size, max: BODY_SIZE_MAX });
         }
         self.capacity.admit(size)

@@ -6,8 +6,10 @@
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::lifecycle::{Lifecycle, Running};
+use crate::lifecycle::Running;
 use crate::plant;
+use crate::state::any_machine::AnyHost;
+use crate::storage::log::LogStore;
 use crate::types::LogId;
 
 /// Reason why no other node can have answered a write that the read would miss.
@@ -20,9 +22,9 @@ pub(super) enum Shortcut {
 }
 
 /// Returns whether this node may take the shortcut now.
-pub(super) fn is_allowed(lifecycle: &Lifecycle, running: &Running, shortcut: Shortcut) -> bool {
+pub(super) fn is_allowed(host: &AnyHost, log: &LogStore, running: &Running, shortcut: Shortcut) -> bool {
     // Most reads end here, before any further lock.
-    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(lifecycle, running) {
+    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(host, running) {
         return false;
     }
 
@@ -35,9 +37,9 @@ pub(super) fn is_allowed(lifecycle: &Lifecycle, running: &Running, shortcut: Sho
     let committed = metrics.cluster_committed;
     drop(metrics);
 
-    let bounds = lifecycle.log.bounds();
+    let bounds = log.bounds();
     // The metrics may lag behind a vote for another member, and a leader with a blocked disk is handing over.
-    let stays_leader = bounds.vote == Some(vote) && !lifecycle.log.stall().is_blocked();
+    let stays_leader = bounds.vote == Some(vote) && !log.stall().is_blocked();
     if !(leads && stays_leader && is_settled_voter) {
         return false;
     }
@@ -46,7 +48,7 @@ pub(super) fn is_allowed(lifecycle: &Lifecycle, running: &Running, shortcut: Sho
     let is_own = |entry: LogId| entry.leader_id == vote.leader_id;
     match shortcut {
         Shortcut::OnlyMember => {
-            let applied = lifecycle.host.applied().log_id;
+            let applied = host.applied().log_id;
             // A member that was just removed may have applied more.
             applied.is_some_and(is_own) && applied >= bounds.committed
         }
@@ -57,9 +59,6 @@ pub(super) fn is_allowed(lifecycle: &Lifecycle, running: &Running, shortcut: Sho
 }
 
 /// Returns whether the applied membership consists of this node.
-pub(super) fn is_only_member(lifecycle: &Lifecycle, running: &Running) -> bool {
-    lifecycle
-        .host
-        .only_member()
-        .is_some_and(|id| id == running.name.id || plant::REMOVED_LEADER_READS.is_planted())
+pub(super) fn is_only_member(host: &AnyHost, running: &Running) -> bool {
+    host.only_member().is_some_and(|id| id == running.name.id || plant::REMOVED_LEADER_READS.is_planted())
 }

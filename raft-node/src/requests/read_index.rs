@@ -43,7 +43,9 @@ use crate::network::{Target, deposed, method};
 use crate::observe::spans::TraceStep;
 use crate::outcome::NodeRefusal;
 use crate::plant;
+use crate::state::any_machine::AnyHost;
 use crate::state::levels::WITNESS_LEVEL;
+use crate::storage::log::LogStore;
 use crate::types::{StoredMembership, TypeConfig};
 
 /// Maximum number of rounds under way.
@@ -131,7 +133,7 @@ pub(crate) async fn answer(
     witness: Option<Witness>,
     deadline: Instant,
 ) -> ReadIndex {
-    if read_alone::is_only_member(lifecycle, running) {
+    if read_alone::is_only_member(&lifecycle.host, running) {
         // This node still reads without an index, so the new member must not get ahead of it.
         return ASK_AGAIN;
     }
@@ -163,7 +165,7 @@ async fn confirm(
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
     }
-    if let Some(linearizer) = read_by_lease(lifecycle, running).await {
+    if let Some(linearizer) = read_by_lease(&lifecycle.host, &lifecycle.log, running).await {
         return ReadIndex::At(linearizer.read_log_id().index());
     }
     if lifecycle.host.level() >= WITNESS_LEVEL
@@ -262,7 +264,7 @@ async fn confirm_by_heartbeats(running: &Running) -> ReadIndex {
 }
 
 /// Returns the index that a read must wait for, if lease reads are enabled and this node holds its lease.
-async fn read_by_lease(lifecycle: &Lifecycle, running: &Running) -> Option<Linearizer<TypeConfig>> {
+async fn read_by_lease(host: &AnyHost, log: &LogStore, running: &Running) -> Option<Linearizer<TypeConfig>> {
     if !running.network.has_lease_reads() {
         return None;
     }
@@ -272,7 +274,7 @@ async fn read_by_lease(lifecycle: &Lifecycle, running: &Running) -> Option<Linea
     let linearizer = running.call(running.raft.get_read_linearizer(ReadPolicy::LeaseRead)).await.ok()?;
     // The order matters: if no other node can be the leader now, none had committed anything when openraft
     // answered.
-    read_alone::is_allowed(lifecycle, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
+    read_alone::is_allowed(host, log, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
         .then_some(linearizer)
 }
 

@@ -37,10 +37,9 @@ pub(crate) async fn catch_up(
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let index = loop {
         proposals.check_open().map_err(ReadError::Refused)?;
-        if lifecycle
-            .running()
-            .is_some_and(|running| read_alone::is_allowed(lifecycle, running, Shortcut::OnlyMember))
-        {
+        if lifecycle.running().is_some_and(|running| {
+            read_alone::is_allowed(&lifecycle.host, &lifecycle.log, running, Shortcut::OnlyMember)
+        }) {
             return Ok(());
         }
         match attempt(lifecycle, proposals, deadline).await {

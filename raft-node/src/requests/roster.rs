@@ -8,7 +8,7 @@ use rpc_core::endpoint::Lane;
 use rpc_core::rpc::retry::Attempts;
 use rpc_core::runtime::Instant;
 
-use crate::config::CONFIGURED_ID_MAX;
+use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::method;
 use crate::outcome::{ChangeError, NodeRefusal, RosterError};
@@ -17,6 +17,7 @@ use crate::requests::leader::{ROUTE_BACKOFF, Route, answer_by, await_leader};
 use crate::requests::membership::{self, Work, unless_deposed};
 use crate::requests::proposals::Proposals;
 use crate::requests::registration::{Draft, edit};
+use crate::state::any_machine::AnyHost;
 use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, Registration, address_in};
 
@@ -226,11 +227,16 @@ pub(crate) fn own_profile(lifecycle: &Lifecycle, running: &Running) -> Option<Pr
 }
 
 /// Returns whether the applied state has this node's profile.
-pub(crate) fn is_published(lifecycle: &Lifecycle, running: &Running, profile: &Profile) -> bool {
-    let (_, _, registry) = lifecycle.host.members();
-    registry.of_node(running.name.id).is_some_and(|own| {
-        own.number == Some(lifecycle.config.id) && own.published == Some(profile.clone().into())
-    })
+pub(crate) fn is_published(
+    config: &NodeConfig,
+    host: &AnyHost,
+    running: &Running,
+    profile: &Profile,
+) -> bool {
+    let (_, _, registry) = host.members();
+    registry
+        .of_node(running.name.id)
+        .is_some_and(|own| own.number == Some(config.id) && own.published == Some(profile.clone().into()))
 }
 
 /// Records the number and the profile of a node, if this node is the leader.

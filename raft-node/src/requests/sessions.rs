@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use raft_types::{ListedSession, SessionTable, SessionsEnded};
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::command::Reply;
 use crate::lifecycle::{Lifecycle, Running};
@@ -60,7 +60,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
             since.is_some_and(|since_ms| session.last_use_ms < since_ms)
         };
         let over = host.look_at_sessions(|table| ids(table.by_id().filter(is_over).take(ENDS_PER_LOOK)));
-        let ended = end(&lifecycle, &proposals, &over, now + LOOK_INTERVAL).await.ended;
+        let ended = end(&lifecycle.runtime, &proposals, &over, now + LOOK_INTERVAL).await.ended;
         if ended > 0 {
             tracing::info!(ended, "ended sessions whose lifetime was over: the session table is filling up");
         }
@@ -97,7 +97,7 @@ pub(crate) async fn end_one(
 ) -> Result<SessionsEnded, ReadError> {
     reads::catch_up(lifecycle, proposals, deadline).await?;
     let known = lifecycle.host.look_at_sessions(|table| ids(table.find(session).into_iter()));
-    Ok(end(lifecycle, proposals, &known, deadline).await)
+    Ok(end(&lifecycle.runtime, proposals, &known, deadline).await)
 }
 
 /// Ends the sessions that have not been used for `unused`, starting with the one unused for the longest time,
@@ -116,19 +116,14 @@ pub(crate) async fn end_unused(
     };
     let is_unused = |session: &SessionUse| session.last_use_ms <= since_ms;
     let unused = lifecycle.host.look_at_sessions(|table| ids(table.by_use().take_while(is_unused)));
-    Ok(end(lifecycle, proposals, &unused, deadline).await)
+    Ok(end(&lifecycle.runtime, proposals, &unused, deadline).await)
 }
 
 /// Ends `sessions`, several at a time.
-async fn end(
-    lifecycle: &Lifecycle,
-    proposals: &Proposals,
-    sessions: &[u64],
-    deadline: Instant,
-) -> SessionsEnded {
+async fn end(runtime: &Runtime, proposals: &Proposals, sessions: &[u64], deadline: Instant) -> SessionsEnded {
     let mut ended = 0;
     for some in sessions.chunks(ENDS_AT_ONCE) {
-        if lifecycle.runtime.now() + END_TIME_MIN >= deadline {
+        if runtime.now() + END_TIME_MIN >= deadline {
             break;
         }
         let closes = some.iter().map(|&session| proposals.settle(ClientCommand::Close { session }, deadline));

@@ -136,7 +136,7 @@ impl Server {
     /// Returns whether this node has an audit log.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn is_audited(&self) -> bool {
-        self.service.is_audited()
+        self.service.admission.is_audited()
     }
 
     /// Adds a request that the port has refused to the audit log. `caller` is [`Caller::Anyone`] if the port does not

@@ -207,7 +207,7 @@ impl Write<'_> {
 
     /// Returns the outcome of a write whose last attempt has failed with `error`.
     async fn conclude(&self, error: Error) -> WriteError {
-        self.writer.service.count_failed_write(&error);
+        self.writer.service.admission.count_failed_write(&error);
         let in_doubt = self.sequence_guard().filter(|sequence_guard| sequence_guard.doubt.is_unknown());
         let Some(SequenceGuard { token, .. }) = in_doubt else { return error.into() };
 

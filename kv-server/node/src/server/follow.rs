@@ -18,7 +18,7 @@ impl Server {
     /// open `follow` to everyone. Call this before anything is awaited after the start.
     #[doc(hidden)]
     pub fn tell_port_guarded(&self) {
-        self.service.tell_port_guarded();
+        self.service.admission.tell_port_guarded();
     }
 
     /// Returns the cluster's relations to other clusters, as this node knows them; `None` if the disk fails.

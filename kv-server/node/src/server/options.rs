@@ -95,10 +95,10 @@ impl Options {
     /// Configures the service, which has no socket yet.
     pub(super) fn apply_to_service(&self, service: &Service) {
         if self.members_only {
-            service.serve_members_only();
+            service.admission.serve_members_only();
         }
         if self.is_port_guarded {
-            service.tell_port_guarded();
+            service.admission.tell_port_guarded();
         }
         if let Some(ttl) = self.token_ttl {
             service.users.token_ttl.get_or_init(|| ttl);

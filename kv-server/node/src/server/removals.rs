@@ -43,7 +43,7 @@ impl Server {
 
     /// Waits until a node that has stopped has reported its last removals, or a gap in their place.
     pub(super) async fn finish_removals(&self) {
-        if self.service.is_audited() {
+        if self.service.admission.is_audited() {
             // A blocked log must not keep the process alive.
             let _ = self.runtime.timeout(FINISH_TIME + INTERVAL, self.removals_reported.wait()).await;
         }

@@ -28,20 +28,18 @@ impl Proposals {
         if self.is_closed() {
             return Err(NodeRefusal::Draining.into());
         }
-        let _admitted = self
-            .capacity
-            .admit(self.lifecycle.config.limits.body_size_max.min(crate::command::BODY_SIZE_MAX))?;
+        let _admitted = self.capacity.admit(self.body_size_max.min(crate::command::BODY_SIZE_MAX))?;
         let turn = self.capacity.turn(usize::MAX, deadline).await?;
         // The outcome of earlier writes may be unknown. They are applied before the blank entry, or never.
         let blank = running.call(running.raft.write_blank());
-        let blank = self.lifecycle.runtime.timeout_at(deadline, blank).await;
+        let blank = self.runtime.timeout_at(deadline, blank).await;
         let term = blank.map_err(|_| NodeRefusal::Deadline)?.map_err(|_| not_leader())?.log_id.leader_id;
-        let body = self.lifecycle.host.read_versions(|rows, _| make(rows)).map_err(|error| {
+        let body = self.host.read_versions(|rows, _| make(rows)).map_err(|error| {
             if crate::disk::is_out_of_descriptors(&error) || is_repairable(&error) {
                 return NodeRefusal::Busy;
             }
             match error.kind() {
-                io::ErrorKind::InvalidData => self.lifecycle.host.damage().give_up(error),
+                io::ErrorKind::InvalidData => self.host.damage().give_up(error),
                 _ => self.lifecycle.fail(error),
             }
             NodeRefusal::NotMember

@@ -205,7 +205,7 @@ impl Service {
         // etcd's API has no such request, so a cluster that runs as etcd takes it here.
         if !matches!(operation, Operation::Follow { .. }) {
             self.check_sender(ctx)?;
-        } else if self.is_unproven(ctx) {
+        } else if self.admission.is_unproven(ctx) {
             // Boxed because it is large, and few requests need it.
             return Box::pin(self.login_for_follow(ctx)).await;
         }

@@ -24,22 +24,24 @@ use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::refusal;
 use crate::service::{Running, Service, answer_by};
 
-impl Service {
-    /// Returns the requests since the start, by method.
-    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
-        self.admission.requests.read()
-    }
-
+impl AdmissionState {
     /// Counts a write that has ended with `error`, unless its client is to blame.
     pub(crate) fn count_failed_write(&self, error: &Error) {
         if FAILURES.contains(&error.code()) {
-            self.admission.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
+            self.requests.failed_writes.fetch_add(1, Ordering::Relaxed);
         }
     }
 
     /// Returns the number of writes that have failed since the start.
     pub(crate) fn failed_writes(&self) -> u64 {
-        self.admission.requests.failed_writes.load(Ordering::Relaxed)
+        self.requests.failed_writes.load(Ordering::Relaxed)
+    }
+}
+
+impl Service {
+    /// Returns the requests since the start, by method.
+    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
+        self.admission.requests.read()
     }
 
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
@@ -100,7 +102,7 @@ impl Service {
                 self.admission.requests.refused(method, &error, &ended);
                 self.admission.slow_log.note(method, error.code(), &ended, None);
                 if is_remote_write {
-                    self.count_failed_write(&error);
+                    self.admission.count_failed_write(&error);
                 }
                 tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
                 if let Some(audited) = audited {
@@ -305,7 +307,7 @@ impl<'a> Admitted<'a> {
             result.is_ok().then_some(&self.running.node),
         );
         if let (true, Err(error)) = (self.is_remote_write, &result) {
-            self.service.count_failed_write(error);
+            self.service.admission.count_failed_write(error);
         }
         match &result {
             Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),

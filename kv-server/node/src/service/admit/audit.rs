@@ -14,6 +14,7 @@ use kv_port::txn::{self, Done, Op, Txn};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
+use super::AdmissionState;
 use super::operation::Operation;
 use super::origin::Origin;
 use super::requests::Answer;
@@ -42,17 +43,19 @@ enum Subject {
     Other,
 }
 
-impl Service {
+impl AdmissionState {
     /// Returns whether there is an audit log.
     pub(crate) fn is_audited(&self) -> bool {
-        self.admission.audit_log.get().is_some()
+        self.audit_log.get().is_some()
     }
 
     /// Returns the reason why the audit log does not write its events, if there is one.
     pub(crate) fn audit_fault(&self) -> Option<Fault> {
-        self.admission.audit_log.get()?.fault()
+        self.audit_log.get()?.fault()
     }
+}
 
+impl Service {
     /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
     pub(crate) fn audited(
         &self,

@@ -12,28 +12,30 @@ use kv_port::Error;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;
 
+use super::AdmissionState;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::service::{Service, answer_by};
 
-impl Service {
+impl AdmissionState {
     /// Refuses the requests of clients over UDP from now on.
     pub(crate) fn serve_members_only(&self) {
         // This may be called twice.
-        let _ = self.admission.members_only.set(());
+        let _ = self.members_only.set(());
     }
 
     /// Notes that the HTTP port demands a certificate or a token.
     pub(crate) fn tell_port_guarded(&self) {
         // This may be called twice.
-        let _ = self.admission.guarded_port.set(());
+        let _ = self.guarded_port.set(());
     }
 
     /// Returns whether a call has come to a port for members only, without any key.
     pub(crate) fn is_unproven(&self, ctx: &Ctx) -> bool {
-        self.admission.members_only.get().is_some()
-            && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
+        self.members_only.get().is_some() && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
     }
+}
 
+impl Service {
     /// Returns the client of such a call of `follow`. Its rights are not checked yet. A client or an address that the
     /// call only names does not count.
     pub(crate) async fn login_for_follow(&self, ctx: &Ctx) -> Result<Login, Error> {

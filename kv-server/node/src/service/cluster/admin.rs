@@ -66,7 +66,7 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     counters.extend(service.memory.counters(&running.node));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
-    counters.extend(service.audit_fault().map(audit_counter));
+    counters.extend(service.admission.audit_fault().map(audit_counter));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
     let alarm_count = service.raised_alarms().len() as u64;
@@ -134,7 +134,7 @@ pub(crate) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
 /// Returns whether the node is [alive](liveness), its disk completes its syncs, and its audit file works.
 pub(crate) async fn health_local(service: &Service, running: &Running, deadline: Instant) -> Health {
     let fault = readiness::failure(&running.node).or_else(|| readiness::stall(&running.node));
-    match fault.or_else(|| Some(service.audit_fault()?.to_string())) {
+    match fault.or_else(|| Some(service.admission.audit_fault()?.to_string())) {
         Some(reason) => Health { healthy: false, reason: Some(reason) },
         None => liveness(running, deadline).await,
     }

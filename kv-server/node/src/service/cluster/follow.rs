@@ -88,7 +88,7 @@ fn source_error(error: Error) -> SourceError {
 impl Service {
     /// Checks that this node may show its data to a follower, and obey its fence.
     async fn admit_follower(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
-        if self.is_unproven(ctx) {
+        if self.admission.is_unproven(ctx) {
             return self.admit(ctx, Operation::Follow { replaces: false }).await.map(drop);
         }
         Ok(self.require_data(running, answer_by(self.runtime.now(), ctx.deadline)).await?)
