@@ -19,10 +19,14 @@ fn sources() -> Vec<(PathBuf, String)> {
         "kv-client/protocol",
         "kv-client/requests",
         "kv-server",
+        "raft-node/types",
         "kv-server/backup",
+        "kv-server/etcd-file",
         "kv-server/http",
         "kv-server/node",
         "kv-server/port",
+        "kv-server/s3",
+        "kv-server/x509",
         "jepsen-tests",
     ] {
         collect(&root.join(folder).join("src"), &mut files);

@@ -38,7 +38,9 @@ fn the_excerpts_of_the_tour_match_their_files() {
         let source = unindented(&std::fs::read_to_string(folder.join(path)).unwrap());
         let mut rest = source.as_str();
         for piece in block.split("// ...\n").map(unindented) {
-            let start = rest.find(&piece).unwrap_or_else(|| panic!("{path} no longer has:{piece}"));
+            let start = rest.find(&piece).unwrap_or_else(|| {
+                panic!("docs/internals/tour.md quotes lines that {path} does not have. Correct it:{piece}")
+            });
             rest = &rest[start + piece.len() - 1..];
         }
         count += 1;

@@ -105,7 +105,7 @@ impl Stage {
             ["crash", node] => self.crash(party(node)),
             ["start", node] => self.start_node(party(node)),
             ["wait", seconds, "s"] => self.pass(Duration::from_secs(seconds.parse().unwrap())),
-            _ => panic!("unknown command: {command}"),
+            _ => panic!("`{command}` is not among the commands in tests/scenarios/README.md"),
         }
     }
 
