@@ -10,7 +10,7 @@ from rig import Cluster, Rig, eventually
 from . import usage
 from .load import Load, Pace
 
-SECONDS = 60 * int(os.environ.get("SOAK_MINUTES", "20"))
+SECONDS = 60 * int(os.environ.get("SOAK_MINUTES", "60"))
 
 
 @pytest.mark.timeout(SECONDS + 900)
@@ -52,3 +52,11 @@ def test_resources_level_off(rig: Rig, pace: Pace) -> None:
             print(f"{name:14} node {node}", *(f"{peak:5.0f}" for peak in usage.peaks(samples[node], name, 6)))
     assert not [f"node {node}: {growth}" for node in cluster.ids for growth in usage.growing(samples[node])]
     assert rate > 1 or not is_fast, "the machine is too slow for this load"
+
+    if SECONDS < usage.TREND_SECONDS_MIN:
+        assert not os.environ.get("CI"), "this run is too short to show a slow leak"
+        print("SKIPPED: this run is too short to show a slow leak")
+        return
+    trends = {node: usage.memory_trend(samples[node], SECONDS) for node in cluster.ids if node != restarted}
+    print("trend of the memory in MiB per hour, by node:", {node: round(trend, 1) for node, trend in trends.items()})
+    assert max(trends.values()) < usage.TREND_MAX

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import statistics
 import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
@@ -13,6 +14,11 @@ from rig import Cluster
 MIB = 1 << 20
 # Growth that counts as noise, besides a twentieth. The journal grows and shrinks by files of 16 MiB.
 TOLERANCES = {"memory, MiB": 8, "disk, MiB": 48, "sessions": 3, "descriptors": 8}
+# Highest trend of the memory in the second half of a run, in MiB per hour. Healthy nodes have shown up to 7, as their caches
+# and the allocator settle, and a past leak had 14.
+TREND_MAX = 10
+# The log takes half an hour to reach its length, and the memory grows with it.
+TREND_SECONDS_MIN = 50 * 60
 
 Usage = dict[str, float]
 
@@ -46,6 +52,13 @@ def growing(samples: Sequence[Usage]) -> list[str]:
         if last > max(earlier) * 1.05 + tolerance:
             found.append(f"{name}: from {max(earlier):.0f} to {last:.0f}")
     return found
+
+
+def memory_trend(samples: Sequence[Usage], seconds: int) -> float:
+    """Returns the slope of the memory in the second half of a run, in MiB per hour. Peaks vary too much to show a slow leak."""
+    memory = [sample["memory, MiB"] for sample in samples[len(samples) // 2 :]]
+    hours = [number * seconds / len(samples) / 3_600 for number in range(len(memory))]
+    return statistics.linear_regression(hours, memory).slope
 
 
 def _size(directory: Path) -> int:
