@@ -387,11 +387,8 @@ impl Heard {
 
     /// Waits until `done` returns true, a check fails, or the time is up. Returns false if the time is up.
     fn wait(&self, time: Duration, done: impl Fn(&Hearing) -> bool) -> bool {
-        let hearing = lock(&self.state);
+        let mut hearing = lock(&self.state);
         let waiting = |hearing: &mut Hearing| !done(hearing) && hearing.violation.is_none();
-        let waited = self.changed.wait_timeout_while(hearing, time, waiting);
-        let (hearing, timeout) = waited;
-        drop(hearing);
-        !timeout.timed_out()
+        !self.changed.wait_while_for(&mut hearing, waiting, time).timed_out()
     }
 }
