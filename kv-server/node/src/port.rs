@@ -43,8 +43,8 @@ pub use self::handle::{PortNode, Process};
 use self::handle::{Started, Thread, starting};
 use crate::audit::Fault;
 use crate::replica::readiness;
-use crate::service::Service;
 use crate::service::cluster::admin;
+use crate::service::{Running, Service};
 
 impl Node for PortNode {
     fn view(&self) -> Soon<View> {
@@ -62,7 +62,8 @@ impl Node for PortNode {
         let node = self.clone();
         Box::pin(async move {
             let started = node.wait_for_start(&mut { STATUS_TIME_MAX }).await?;
-            Ok(admin::brief_status(started.server.service(), &started.running))
+            let service = started.server.service();
+            Ok(admin::brief_status(&service.cluster, service.runtime(), &started.running))
         })
     }
 
@@ -71,7 +72,7 @@ impl Node for PortNode {
             RequestContext { timeout: STATUS_TIME_MAX, ..RequestContext::port() },
             |call| async move {
                 let running = call.service().running().ok_or(KvError::Draining)?;
-                Ok(admin::status(call.service(), running))
+                Ok(call.service().full_status(running))
             },
         )
     }
@@ -110,12 +111,14 @@ impl Node for PortNode {
 
     fn alarms(&self) -> Answer<Vec<u64>> {
         self.ask_node(RequestContext::port(), |call| async move {
-            Ok(call.service().members_without_space().await)
+            let service = call.service();
+            let Some(running) = service.running() else { return Ok(Vec::new()) };
+            Ok(running.members_without_space(service.runtime(), &service.memory).await)
         })
     }
 
     fn raised_alarms(&self) -> Vec<Raised> {
-        self.service().map(Service::raised_alarms).unwrap_or_default()
+        self.service().and_then(Service::running).map(Running::raised_alarms).unwrap_or_default()
     }
 
     fn change_alarm(&self, context: RequestContext, alarm: Raised, is_raised: bool) -> Answer<bool> {
@@ -162,7 +165,7 @@ impl Node for PortNode {
 
     fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
         self.ask_node(RequestContext::port(), move |call| async move {
-            Ok(call.service().relations(asks_leader).await?)
+            Ok(call.service().wait_for_start().await.relations(asks_leader).await?)
         })
     }
 
@@ -183,12 +186,13 @@ impl Node for PortNode {
 
     fn roster(&self) -> Answer<Roster> {
         self.ask_node(RequestContext::port(), |call| async move {
-            Ok(call.service().recent_roster(call.deadline).await?)
+            let service = call.service();
+            Ok(service.wait_for_start().await.recent_roster(service.runtime(), call.deadline).await?)
         })
     }
 
     fn catch_up(&self) -> Answer<()> {
-        self.ask(RequestContext::port(), |call| async move { Ok(call.service().catch_up().await?) })
+        self.ask(RequestContext::port(), |call| async move { Ok(call.service().logins().catch_up().await?) })
     }
 
     fn member_id(&self, node: u64) -> u64 {
@@ -262,7 +266,7 @@ impl Node for PortNode {
             let write = call.begin_write();
             let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
             // Serializable reads at this node should see it too. The outcome stands even if this fails.
-            let _ = service.runtime().timeout_at(call.deadline, service.catch_up()).await;
+            let _ = service.runtime().timeout_at(call.deadline, service.logins().catch_up()).await;
             Ok(settled)
         })
     }
@@ -274,7 +278,7 @@ impl Node for PortNode {
     }
 
     fn compacted(&self) -> u64 {
-        self.service().map_or(0, Service::compacted)
+        self.service().and_then(Service::running).map_or(0, Running::compacted)
     }
 
     fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
@@ -282,7 +286,7 @@ impl Node for PortNode {
     }
 
     fn names_event_clusters(&self) -> bool {
-        self.service().is_some_and(Service::names_event_clusters)
+        self.service().and_then(Service::running).is_some_and(Running::names_event_clusters)
     }
 
     fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {
@@ -307,7 +311,7 @@ impl Node for PortNode {
     }
 
     fn write_name(&self, caller: &Caller, token: &Token) -> String {
-        self.service().map_or_else(|| token.to_string(), |service| service.write_name(caller, token))
+        self.service().map_or_else(|| token.to_string(), |service| service.logins().write_name(caller, token))
     }
 
     fn own_write(&self, context: RequestContext, name: String) -> Answer<Token> {
@@ -348,7 +352,8 @@ impl Node for PortNode {
 
     fn requires_users(&self) -> bool {
         // A node without data cannot tell, and must not say that a client needs no login.
-        self.check_data().is_err() || self.service().is_some_and(Service::requires_users)
+        self.check_data().is_err()
+            || self.service().and_then(Service::running).is_some_and(Running::requires_users)
     }
 
     fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
@@ -359,7 +364,7 @@ impl Node for PortNode {
         let node = self.clone();
         Box::pin(async move {
             match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
-                Ok(started) => started.server.service().user_removed(&login, token.as_deref()).await,
+                Ok(started) => started.server.service().logins().user_removed(&login, token.as_deref()).await,
                 Err(error) => error,
             }
         })
@@ -387,7 +392,7 @@ impl Node for PortNode {
         Box::pin(async move {
             if let (Some(service), Some(address)) = (node.service(), context.address) {
                 let user = context.login.caller.name().map(str::to_owned);
-                service.audit_refused(address, user, request, reason).await;
+                service.admission.audit_refused(address, user, request, reason).await;
             }
         })
     }

@@ -178,7 +178,9 @@ impl Server {
             let others = others.map(|(_, address)| address.clone()).collect();
             let files = Arc::clone(&disk.files);
             let users = Arc::clone(&service);
-            let security = security.labelled(MEMBER_LABEL).accept_clients(move |key| users.knows_key(key));
+            let security = security
+                .labelled(MEMBER_LABEL)
+                .accept_clients(move |key| users.running().is_none_or(|running| running.knows_key(key)));
             let start_peer = |of_raft: Services, socket: Box<dyn DatagramSocket>| {
                 let shown_keys = Arc::clone(&service.cluster.shown_keys);
                 let builder = Peer::builder(runtime.clone())
@@ -261,8 +263,8 @@ impl Server {
         Measures::of(
             &self.node,
             &self.peer,
-            self.service.awaited_count(),
-            self.service.requests(),
+            self.service.watches.awaited_count(),
+            self.service.admission.requests(),
             self.service.admission.failed_writes(),
             self.service.cluster.quota.size_max(),
         )

@@ -29,7 +29,6 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::SetOnce;
 
 use self::admit::admission::Load;
-use self::admit::admitted::Admitted;
 use self::admit::operation::Operation;
 use self::admit::origin::WriteId;
 use self::admit::{AdmissionState, requests};
@@ -37,8 +36,8 @@ use self::cluster::{ClusterState, admin};
 use self::keys::limits::Space;
 use self::keys::{KeysState, read, write};
 use self::leases::LeasesState;
-use self::users::UsersState;
-use self::watches::WatchesState;
+use self::users::{Logins, UsersState};
+use self::watches::{Watches, WatchesState};
 use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
@@ -85,7 +84,7 @@ pub(crate) struct Service {
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) keys: KeysState,
     leases: LeasesState,
-    watches: WatchesState,
+    pub(crate) watches: WatchesState,
     pub(crate) users: UsersState,
     pub(crate) cluster: ClusterState,
 }
@@ -132,22 +131,14 @@ impl Service {
         self.running.get()
     }
 
+    /// Waits until the service has started.
+    pub(crate) async fn wait_for_start(&self) -> &Running {
+        self.running.wait().await
+    }
+
     /// Returns the runtime of the node.
     pub(crate) fn runtime(&self) -> &Runtime {
         &self.runtime
-    }
-
-    /// Performs a read for a call over UDP. Unless it is small, a worker does that, because the call has arrived on the thread
-    /// of consensus.
-    async fn read_aside<T: Send + 'static>(
-        &self,
-        load: Load,
-        read: impl Future<Output = Result<T, KvError>> + Send + 'static,
-    ) -> Result<T, KvError> {
-        if load == Load::Key {
-            return read.await;
-        }
-        aside(&self.workers, read).await
     }
 
     /// Returns the state that decides whether a write has space.
@@ -163,23 +154,51 @@ impl Service {
         }
     }
 
+    /// Returns the state that identifies clients.
+    pub(crate) fn logins(&self) -> Logins<'_> {
+        Logins {
+            users: &self.users,
+            running: &self.running,
+            runtime: &self.runtime,
+            auth_changed: &self.admission.auth_changed,
+        }
+    }
+
+    /// Returns the state that serves watches.
+    pub(crate) fn watches<'a>(&'a self, running: &'a Running) -> Watches<'a> {
+        Watches {
+            state: &self.watches,
+            running,
+            runtime: &self.runtime,
+            workers: &self.workers,
+            admission: &self.admission,
+            draining: &self.draining,
+        }
+    }
+
+    /// Returns the status with the counters of all modules.
+    pub(crate) fn full_status(&self, running: &Running) -> Status {
+        admin::status(&self.cluster, &self.admission, &self.memory, &self.runtime, running)
+    }
+
     /// Refuses new requests from now on.
     pub(crate) fn drain(&self) {
         // This may be called twice.
         let _ = self.draining.set(());
     }
+}
 
-    /// Waits a moment until the node has the cluster's data.
-    ///
-    /// # Errors
-    /// As [`readiness::check_data`].
-    pub(crate) async fn require_data(&self, running: &Running, deadline: Instant) -> Result<(), KvError> {
-        if running.node.has_data() {
-            return Ok(());
-        }
-        // Boxed because it is large, and few requests need it.
-        Box::pin(readiness::wait_for_data(&running.node, deadline.min(self.runtime.now() + DATA_TIME))).await
+/// Performs a read for a call over UDP. Unless it is small, a worker does that, because the call has arrived on the thread
+/// of consensus.
+async fn read_aside<T: Send + 'static>(
+    workers: &Workers,
+    load: Load,
+    read: impl Future<Output = Result<T, KvError>> + Send + 'static,
+) -> Result<T, KvError> {
+    if load == Load::Key {
+        return read.await;
     }
+    aside(workers, read).await
 }
 
 /// Has a worker do a part of a call over UDP.
@@ -224,7 +243,8 @@ impl Running {
     }
 
     async fn wait_for_level(&self, runtime: &Runtime, level: u8, deadline: Instant) -> Result<(), Error> {
-        let (node, until) = (&self.node, deadline.min(runtime.now() + RAISE_TIME));
+        let node = &self.node;
+        let until = deadline.min(runtime.now() + RAISE_TIME);
         if node.wait_for(|_| node.level() >= level, until).await.is_ok() {
             return Ok(());
         }
@@ -268,6 +288,18 @@ impl Running {
             phase: readiness::phase_text(&self.node, &self.node.status().phase),
         })
     }
+
+    /// Waits a moment until the node has the cluster's data.
+    ///
+    /// # Errors
+    /// As [`readiness::check_data`].
+    pub(crate) async fn require_data(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
+        if self.node.has_data() {
+            return Ok(());
+        }
+        // Boxed because it is large, and few requests need it.
+        Box::pin(readiness::wait_for_data(&self.node, deadline.min(runtime.now() + DATA_TIME))).await
+    }
 }
 
 impl Kv for Service {
@@ -306,26 +338,28 @@ impl Kv for Service {
         let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let load = Load::of_read(&request.keys);
-        let read = move || self.read_aside(load, read::range(running.clone(), request.clone(), deadline));
+        let read =
+            move || read_aside(&self.workers, load, read::range(running.clone(), request.clone(), deadline));
         admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
 
     async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Watch(&request.keys)).await?;
-        Ok(self.serve_changes((&ctx).into(), admitted, request.into_changes()).await?.into_watch())
+        let watches = self.watches(admitted.running);
+        Ok(watches.serve_changes((&ctx).into(), admitted, request.into_changes()).await?.into_watch())
     }
 
     async fn status(&self, _ctx: Ctx) -> Result<Status, Never> {
-        Ok(admin::status(self, self.running.wait().await))
+        Ok(self.full_status(self.running.wait().await))
     }
 
     async fn trace(&self, _ctx: Ctx, request: TraceRequest) -> Result<Traced, Never> {
-        Ok(admin::trace(self, self.running.wait().await, request.trace))
+        Ok(admin::trace(&self.runtime, self.running.wait().await, request.trace))
     }
 
     async fn health_local(&self, ctx: Ctx) -> Result<Health, Never> {
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        Ok(admin::health_local(self, self.running.wait().await, deadline).await)
+        Ok(admin::health_local(&self.admission, self.running.wait().await, deadline).await)
     }
 
     async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {

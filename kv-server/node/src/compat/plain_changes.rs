@@ -11,12 +11,13 @@ use raft_node::host::{Compacted, RowRange};
 use crate::machine::{self, rows_of};
 use crate::service::Running;
 use crate::service::keys::read::item_of;
+use crate::service::watches::Watches;
 use crate::service::watches::watch::PlainChanges;
 use crate::service::watches::watch::poll::{FULL, Found, LongPoll};
 
 impl PlainChanges for LongPoll<'_> {
     fn is_plain_after(&self, revision: u64) -> bool {
-        is_next(self.running, revision)
+        is_next(self.watches.running, revision)
     }
 
     fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send {
@@ -32,7 +33,7 @@ fn is_next(running: &Running, after: u64) -> bool {
 }
 
 async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {
-    let LongPoll { service, running, .. } = poll;
+    let Watches { running, runtime, draining, .. } = poll.watches;
     let node = &running.node;
     let rows = rows_of(&poll.keys.from, poll.keys.to.as_deref());
     let mut after = poll.from.revision_before();
@@ -51,10 +52,10 @@ async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {
         if !found.changes.is_empty() || !is_plain {
             return Ok(found);
         }
-        if service.draining.initialized() {
+        if draining.initialized() {
             return Err(KvError::Draining);
         }
-        let is_over = service.runtime.now() >= poll.end;
+        let is_over = runtime.now() >= poll.end;
         if (is_over || has_waited) && !node.hears_leader() {
             return Err(KvError::NoQuorum);
         }
@@ -62,7 +63,7 @@ async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {
             return Ok(found);
         }
         let over = async {
-            let _ = service.runtime.timeout_at(poll.end, service.draining.wait()).await;
+            let _ = runtime.timeout_at(poll.end, draining.wait()).await;
         };
         after = found.next.revision_before().max(watch.wait(over).await);
         has_waited = true;

@@ -20,8 +20,8 @@ use rpc_core::security::Identity;
 
 use crate::replica::workers::WhileAwaited;
 use crate::server::Server;
-use crate::service::Service;
 use crate::service::admit::origin::Origin;
+use crate::service::{Running, Service};
 
 impl Server {
     /// Returns the same node for requests from the tasks of another runtime.
@@ -81,26 +81,26 @@ impl Server {
     /// there is none.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn compacted(&self) -> u64 {
-        self.service.compacted()
+        self.service.running().map_or(0, Running::compacted)
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn names_event_clusters(&self) -> bool {
-        self.service.names_event_clusters()
+        self.service.running().is_some_and(Running::names_event_clusters)
     }
 
     /// Returns whether requests need a user, as far as this node knows.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn requires_users(&self) -> bool {
-        self.service.requires_users()
+        self.service.running().is_some_and(Running::requires_users)
     }
 
     /// Returns the user to whom a token was given. Fails with [`KvError::Denied`] if the token is not valid.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn user_of(&self, token: String) -> BoxFuture<Result<String, KvError>> {
         self.on_node(move |service| async move {
-            match service.identify(&token).await {
+            match service.logins().identify(&token).await {
                 Ok(Login { caller: Caller::User(name), .. }) => Ok(name),
                 Err(error) if error.auth().is_none() => Err(error),
                 _ => Err(AuthError::InvalidToken.into()),
@@ -121,7 +121,7 @@ impl Server {
     /// write is the user's, because nobody else may settle it.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn write_token(&self, caller: &Caller, token: &Token) -> String {
-        self.service.write_name(caller, token)
+        self.service.logins().write_name(caller, token)
     }
 
     /// Returns the token in the output of [`Server::write_token`].
@@ -130,7 +130,7 @@ impl Server {
     /// [`KvError::Denied`] if it is none, or if the write belongs to another user.
     #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
     pub fn own_write(&self, caller: &Caller, text: &str) -> Result<Token, KvError> {
-        Ok(self.service.own_write(caller, text)?)
+        Ok(self.service.logins().own_write(caller, text)?)
     }
 
     /// Returns whether this node has an audit log.
@@ -149,7 +149,7 @@ impl Server {
         reason: String,
     ) -> BoxFuture<()> {
         let (service, user) = (Arc::clone(&self.service), caller.name().map(str::to_owned));
-        Box::pin(async move { service.audit_refused(address, user, request, reason).await })
+        Box::pin(async move { service.admission.audit_refused(address, user, request, reason).await })
     }
 
     /// Performs a request on the thread of the node.

@@ -8,6 +8,7 @@ use kv_port::{RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
+use crate::service::Running;
 
 /// Performs a transaction, in the task of its caller if that has one.
 pub(super) fn perform(
@@ -36,7 +37,7 @@ async fn read(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 
 async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
     let service = call.service();
-    if !service.writes_txns() {
+    if !service.running().is_some_and(Running::writes_txns) {
         // Boxed so that the frequent requests are small.
         Box::pin(call.repeat(|| service.check_txn(call.origin(), &txn))).await?;
         return Err(TxnError::NeedsTranslation);
@@ -52,7 +53,7 @@ async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 async fn write_once(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
     let service = call.service();
     let reader = reader(service.runtime(), &call.context);
-    let reading = service.pin_for_txn(txn);
+    let reading = service.running().and_then(|running| service.keys.pin_for_txn(running, txn));
     let write = call.begin_write();
     write.settle(|| service.write_txn(call.origin(), &write, txn, reading.as_ref(), &reader)).await?
 }
@@ -65,7 +66,7 @@ async fn write_again(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
         if service.runtime().now() >= call.deadline {
             break;
         }
-        service.catch_up().await?;
+        service.logins().catch_up().await?;
         match write_once(call, txn).await {
             Err(TxnError::Outpaced) => {}
             settled => return settled,

@@ -19,12 +19,15 @@ pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Logi
         Credential::Token(token) => token,
         Credential::Certificate(name) => return identify_by_name(node, name),
     };
-    if let Some(login) = node.service().and_then(|service| service.known_login(token)) {
+    if let Some(login) = node.service().and_then(|service| service.logins().known_login(token)) {
         return now(Ok(login));
     }
     let token = token.to_owned();
     Either::Right(
-        node.ask(RequestContext::port(), |call| async move { call.service().identify(&token).await }),
+        node.ask(
+            RequestContext::port(),
+            |call| async move { call.service().logins().identify(&token).await },
+        ),
     )
 }
 
@@ -32,13 +35,13 @@ pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Logi
 /// yet that one is.
 fn identify_by_name(node: &PortNode, name: &str) -> Soon<Login> {
     let login = Login::from(Caller::User(name.to_owned()));
-    if node.service().is_some_and(|service| service.check_login(&login).is_ok()) {
+    if node.service().is_some_and(|service| service.logins().check_login(&login).is_ok()) {
         return now(Ok(login));
     }
     Either::Right(node.ask(RequestContext::port(), |call| async move {
         // The user may have been added just now. If it was not, its requests are refused.
-        if call.service().check_login(&login).is_err() {
-            call.service().catch_up().await?;
+        if call.service().logins().check_login(&login).is_err() {
+            call.service().logins().catch_up().await?;
         }
         Ok(login)
     }))
@@ -61,12 +64,16 @@ pub(super) async fn own_write(call: Call, name: String) -> Result<Token, Error> 
     let (service, login) = (call.service(), &call.context.login);
     if login.caller != Caller::Root {
         // No later step checks this client, and the node may not know yet that it needs a user, or that it is none.
-        service.catch_up().await?;
+        service.logins().catch_up().await?;
     }
-    let owned = service.check_login(login).and_then(|()| service.own_write(&login.caller, &name));
+    let owned =
+        service.logins().check_login(login).and_then(|()| service.logins().own_write(&login.caller, &name));
     if let Err(error @ Error::Auth { .. }) = &owned {
         let user = login.caller.name().map(str::to_owned);
-        service.audit_refused(call.origin().address(), user, "resolve".to_owned(), error.to_string()).await;
+        service
+            .admission
+            .audit_refused(call.origin().address(), user, "resolve".to_owned(), error.to_string())
+            .await;
     }
     owned
 }

@@ -24,12 +24,13 @@ pub(super) async fn subscribe(
     if node.check_data().is_err() {
         node.ask(context.clone(), |call| async move {
             let running = call.service().running().ok_or(KvError::Draining)?;
-            call.repeat(|| call.service().require_data(running, call.deadline).map_err(Error::from)).await
+            call.repeat(|| running.require_data(call.service().runtime(), call.deadline).map_err(Error::from))
+                .await
         })
         .await?;
     }
 
-    let subscriber = started.server.service().subscriber(&started.running, &context);
+    let subscriber = started.server.service().watches(&started.running).subscriber(&context);
     Ok(Box::new(PortSubscription { node, context, token, subscriber }))
 }
 
@@ -45,7 +46,7 @@ impl PortSubscription {
     fn add_now(&mut self, id: i64, watch: &Watch) -> Result<u64, Error> {
         if let (Some(token), Some(service)) = (&self.token, self.node.service()) {
             // A stream outlives its token, but creates no watch without it.
-            service.check_token(token)?;
+            service.logins().check_token(token)?;
         }
         self.subscriber.add(id, watch)
     }
@@ -53,9 +54,9 @@ impl PortSubscription {
 
 impl Subscription for PortSubscription {
     fn catch_up(&self) -> BoxFuture<'static, bool> {
-        let caught_up = self
-            .node
-            .ask(RequestContext::port(), |call| async move { call.service().catch_up_if_led().await });
+        let caught_up = self.node.ask(RequestContext::port(), |call| async move {
+            call.service().logins().catch_up_if_led().await
+        });
         Box::pin(async { caught_up.await.is_ok() })
     }
 
@@ -69,7 +70,9 @@ impl Subscription for PortSubscription {
             if matches!(added, Err(Error::Auth { .. })) {
                 // The node may not know yet that the client has the right.
                 self.node
-                    .ask(RequestContext::port(), |call| async move { Ok(call.service().catch_up().await?) })
+                    .ask(RequestContext::port(), |call| async move {
+                        Ok(call.service().logins().catch_up().await?)
+                    })
                     .await?;
                 added = self.add_now(id, &watch);
             }

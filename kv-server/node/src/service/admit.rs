@@ -27,6 +27,11 @@ use crate::audit::AuditLog;
 
 /// Limits, queues and counts of all requests.
 pub(crate) struct AdmissionState {
+    runtime: Runtime,
+    /// See [`ServiceConfig::node_id`].
+    node_id: u64,
+    /// See [`ServiceConfig::requests_max`].
+    requests_max: usize,
     /// Set if the UDP port takes no requests of clients.
     members_only: OnceLock<()>,
     /// Set if the HTTP port demands a certificate or a token.
@@ -46,6 +51,9 @@ pub(crate) struct AdmissionState {
 impl AdmissionState {
     pub(super) fn new(runtime: &Runtime, config: &ServiceConfig) -> Self {
         Self {
+            runtime: runtime.clone(),
+            node_id: config.node_id,
+            requests_max: config.requests_max,
             members_only: OnceLock::new(),
             guarded_port: OnceLock::new(),
             in_flight: AtomicUsize::new(0),

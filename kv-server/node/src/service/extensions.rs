@@ -43,7 +43,7 @@ impl KvExtensions for Service {
     }
 
     async fn trace_splits(&self, _ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never> {
-        Ok(self.splits_of(request.trace).await)
+        Ok(self.running.wait().await.splits_of(request.trace))
     }
 
     async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError> {

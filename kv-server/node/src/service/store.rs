@@ -15,7 +15,7 @@ use super::admit::{access, requests};
 use super::keys::results::{self, Settled};
 use super::keys::{read, write};
 use super::leases::list;
-use super::{Running, Service};
+use super::{Running, Service, read_aside};
 
 impl KvStore for Service {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
@@ -25,7 +25,7 @@ impl KvStore for Service {
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(self, running, request.clone(), deadline);
+        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
         admitted
             .serve_as(self.admission.turns.serve(deadline, read), requests::read)
             .await
@@ -76,7 +76,7 @@ impl Service {
                 Origin::Call(_) => {
                     self.admission
                         .turns
-                        .serve(deadline, || self.read_aside(Load::of_read(&request.keys), read()))
+                        .serve(deadline, || read_aside(&self.workers, Load::of_read(&request.keys), read()))
                         .await
                 }
                 // The port has its own limit for the answers that it is sending.
@@ -93,7 +93,7 @@ impl Service {
         request: ChangesRequest,
     ) -> Result<ChangesReply, Error> {
         let admitted = self.admit(origin, Operation::Changes(&request.keys)).await?;
-        self.serve_changes(origin, admitted, request).await
+        self.watches(admitted.running).serve_changes(origin, admitted, request).await
     }
 
     /// Returns a page of leases.
@@ -104,7 +104,7 @@ impl Service {
     ) -> Result<LeasesReply, Error> {
         let admitted = self.admit(origin, Operation::Leases(&request)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(list::list(self, running, request, deadline)).await
+        admitted.serve(list::list(&self.runtime, running, request, deadline)).await
     }
 
     /// Commits the transaction of a call, with terms if there are any.

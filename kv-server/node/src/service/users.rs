@@ -9,6 +9,11 @@ pub(crate) mod tokens;
 
 use std::sync::OnceLock;
 
+use rpc_core::runtime::Runtime;
+use tokio::sync::{Notify, SetOnce};
+
+use super::Running;
+
 /// Checks of passwords, and the lifetime of tokens.
 #[derive(Default)]
 pub(crate) struct UsersState {
@@ -16,4 +21,14 @@ pub(crate) struct UsersState {
     extensions: extensions::Extensions,
     /// Not set if it is the default.
     pub(crate) token_ttl: OnceLock<tokens::TokenTtl>,
+}
+
+/// State that identifies clients by their passwords and tokens.
+pub(crate) struct Logins<'a> {
+    pub(super) users: &'a UsersState,
+    /// Clients of the port may arrive before the node runs.
+    pub(super) running: &'a SetOnce<Running>,
+    pub(super) runtime: &'a Runtime,
+    /// Notified after users or roles have changed, and every few minutes.
+    pub(super) auth_changed: &'a Notify,
 }

@@ -9,16 +9,33 @@ pub(crate) mod watch_budget;
 use std::sync::{Arc, OnceLock};
 
 use kv_client_protocol::api::ClientLoad;
+use rpc_core::runtime::Runtime;
+use tokio::sync::SetOnce;
 
+use super::Running;
+use super::admit::AdmissionState;
 use crate::replica::memory_budget::MemoryBudget;
+use crate::replica::workers::Workers;
 
 /// Open watches of both ports.
-pub(super) struct WatchesState {
+pub(crate) struct WatchesState {
     /// Made for the first watch, when the workers are known.
     hub: OnceLock<Arc<subscriptions::Hub>>,
     /// Permits for the watches over UDP that wait.
     long_polls: watch_budget::WatchBudget,
     wait_sets: Arc<wait_sets::WaitSets>,
+}
+
+/// State that serves the watches of a running node.
+#[derive(Clone, Copy)]
+pub(crate) struct Watches<'a> {
+    pub(super) state: &'a WatchesState,
+    pub(crate) running: &'a Running,
+    pub(crate) runtime: &'a Runtime,
+    pub(super) workers: &'a Workers,
+    pub(super) admission: &'a AdmissionState,
+    /// Set when the node starts to stop, which ends all calls that wait.
+    pub(crate) draining: &'a SetOnce<()>,
 }
 
 impl WatchesState {

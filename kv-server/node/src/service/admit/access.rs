@@ -216,14 +216,19 @@ impl Service {
         let login = found.map_err(Error::disk)?;
         login.ok_or_else(|| Error::denied("the key belongs to no user"))
     }
+}
+
+impl Running {
+    /// Returns whether requests need a user, as far as this node knows.
+    pub(crate) fn requires_users(&self) -> bool {
+        self.node.look(|rows, _| auth::is_on(rows))
+    }
 
     /// Returns whether a user has this public key. A node without the cluster's data asks later.
     pub(crate) fn knows_key(&self, key: &PublicKey) -> bool {
-        let is_known = |running: &Running| {
-            // Damage of the row stops the node when it is read for a request.
-            running.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
-        };
-        self.running.get().filter(|running| running.node.has_data()).is_none_or(is_known)
+        // Damage of the row stops the node when it is read for a request.
+        !self.node.has_data()
+            || self.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
     }
 }
 

@@ -36,14 +36,36 @@ impl AdmissionState {
     pub(crate) fn failed_writes(&self) -> u64 {
         self.requests.failed_writes.load(Ordering::Relaxed)
     }
+
+    /// Returns the requests since the start, by method.
+    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
+        self.requests.read()
+    }
+
+    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
+    pub(in crate::service) async fn take_turn(
+        &self,
+        running: &Running,
+        origin: Origin<'_>,
+        login: &Login,
+        load: Load,
+        deadline: Instant,
+    ) -> Result<Option<Turn>, KvError> {
+        if matches!(origin, Origin::Port { context, .. } if context.address.is_none()) {
+            return Ok(None);
+        }
+        let applicant = Applicant {
+            client: running.client(origin, login),
+            load,
+            deadline,
+            is_remote: matches!(origin, Origin::Call(_)),
+            is_crowded: self.in_flight.load(Ordering::Relaxed) > self.requests_max / 8 * 7,
+        };
+        self.queues.enter(applicant).await.map(Some)
+    }
 }
 
 impl Service {
-    /// Returns the requests since the start, by method.
-    pub(crate) fn requests(&self) -> BTreeMap<&'static str, Method> {
-        self.admission.requests.read()
-    }
-
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
     pub(in crate::service) async fn admit<'a, 'o>(
         &'a self,
@@ -55,11 +77,12 @@ impl Service {
         let method = operation.method();
         let mut permit = Permit::new(&self.admission.in_flight);
         let login = self.login(origin, &operation).await;
-        let audited = self.audited(origin, login.as_ref().ok().map(|login| &login.caller), &operation);
+        let caller = login.as_ref().ok().map(|login| &login.caller);
+        let audited = self.admission.audited(self.running.get(), origin, caller, &operation);
         let arrival =
             Arrival::new(self.runtime.now(), origin.client_address(), login.as_ref().ok(), &operation);
         let deadline = answer_by(arrival.at, origin.deadline());
-        let decided = if permit.number > self.config.requests_max {
+        let decided = if permit.number > self.admission.requests_max {
             Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into())
         } else if self.draining.initialized() && operation.is_client_work() {
             Err(KvError::Draining.into())
@@ -76,7 +99,7 @@ impl Service {
         });
         let mut decided = match (decided, arrival.load) {
             (Ok((running, access)), Some(load)) => {
-                match self.take_turn(origin, &access.login, load, deadline).await {
+                match self.admission.take_turn(running, origin, &access.login, load, deadline).await {
                     Ok(turn) => {
                         permit.turn = turn;
                         Ok((running, access))
@@ -104,7 +127,7 @@ impl Service {
                 if is_remote_write {
                     self.admission.count_failed_write(&error);
                 }
-                tracing::debug!(node_id = self.config.node_id, method, client = %address, %error, "refused");
+                tracing::debug!(node_id = self.admission.node_id, method, client = %address, %error, "refused");
                 if let Some(audited) = audited {
                     Box::pin(audited.end(self.runtime.clone(), Err(&error))).await?;
                 }
@@ -116,7 +139,7 @@ impl Service {
         }
         let permit = Some(permit);
         Ok(Admitted {
-            service: self,
+            admission: &self.admission,
             running,
             method,
             is_remote_write,
@@ -127,35 +150,6 @@ impl Service {
             permit,
             audited,
         })
-    }
-
-    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
-    pub(in crate::service) async fn take_turn(
-        &self,
-        origin: Origin<'_>,
-        login: &Login,
-        load: Load,
-        deadline: Instant,
-    ) -> Result<Option<Turn>, KvError> {
-        if matches!(origin, Origin::Port { context, .. } if context.address.is_none()) {
-            return Ok(None);
-        }
-        let applicant = Applicant {
-            client: self.client(origin, login),
-            load,
-            deadline,
-            is_remote: matches!(origin, Origin::Call(_)),
-            is_crowded: self.admission.in_flight.load(Ordering::Relaxed) > self.config.requests_max / 8 * 7,
-        };
-        self.admission.queues.enter(applicant).await.map(Some)
-    }
-
-    /// Returns the owner of the share of the node that a request uses.
-    pub(in crate::service) fn client(&self, origin: Origin<'_>, login: &Login) -> Client {
-        match &login.caller {
-            Caller::User(name) if self.requires_users() => Client::user(name),
-            _ => Client::Connection(origin.client_address()),
-        }
     }
 
     /// Authorizes an operation, once the node runs. This is the only place that decides it. Clients with the
@@ -176,7 +170,7 @@ impl Service {
         let running = self.running.wait().await;
         // The rights of any other client are a part of the data.
         if login.caller != Caller::Root || operation.shows_data() {
-            self.require_data(running, deadline).await?;
+            running.require_data(&self.runtime, deadline).await?;
         }
 
         let access = Access::new(login, is_direct, operation, &running.node);
@@ -191,9 +185,19 @@ impl Service {
     }
 }
 
+impl Running {
+    /// Returns the owner of the share of the node that a request uses.
+    pub(in crate::service) fn client(&self, origin: Origin<'_>, login: &Login) -> Client {
+        match &login.caller {
+            Caller::User(name) if self.requires_users() => Client::user(name),
+            _ => Client::Connection(origin.client_address()),
+        }
+    }
+}
+
 /// Admitted request.
 pub(crate) struct Admitted<'a> {
-    pub(in crate::service) service: &'a Service,
+    admission: &'a AdmissionState,
     pub(in crate::service) running: &'a Running,
     method: &'static str,
     /// True for a write of keys that has come over UDP.
@@ -242,7 +246,7 @@ impl<'a> Admitted<'a> {
         summarize: for<'t> fn(&'t T) -> Answer<'t>,
     ) -> Result<T, E> {
         let serving = self.begin();
-        let work = self.access.guard(&self.running.node, &self.service.admission.auth_changed, work);
+        let work = self.access.guard(&self.running.node, &self.admission.auth_changed, work);
         let result = work.instrument(serving.span.clone()).await;
         if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
             audit.await?;
@@ -253,12 +257,8 @@ impl<'a> Admitted<'a> {
     fn begin(&self) -> Serving<'a> {
         let step = || TraceStep::Served { method: format!("kv.{}", self.method), caller: self.address };
         Serving {
-            span: tracing::debug_span!(
-                "request",
-                node_id = self.service.config.node_id,
-                method = self.method
-            ),
-            started: self.service.runtime.now(),
+            span: tracing::debug_span!("request", node_id = self.admission.node_id, method = self.method),
+            started: self.admission.runtime.now(),
             step: self.running.node.spans().begin(step),
         }
     }
@@ -269,8 +269,8 @@ impl<'a> Admitted<'a> {
         serving: Serving<'_>,
         result: Result<Answer<'r>, &'r Error>,
     ) -> Option<BoxFuture<'r, Result<(), Error>>> {
-        let runtime = &self.service.runtime;
-        let AdmissionState { counts, requests, .. } = &self.service.admission;
+        let runtime = &self.admission.runtime;
+        let AdmissionState { counts, requests, .. } = self.admission;
         let Serving { span, started, step } = serving;
 
         // The audit log may take long, and is not what the turn is for.
@@ -300,14 +300,9 @@ impl<'a> Admitted<'a> {
             Err(error) => error.code(),
         };
         requests.served(self.method, code, &ended);
-        self.service.admission.slow_log.note(
-            self.method,
-            code,
-            &ended,
-            result.is_ok().then_some(&self.running.node),
-        );
+        self.admission.slow_log.note(self.method, code, &ended, result.is_ok().then_some(&self.running.node));
         if let (true, Err(error)) = (self.is_remote_write, &result) {
-            self.service.admission.count_failed_write(error);
+            self.admission.count_failed_write(error);
         }
         match &result {
             Ok(_) => tracing::debug!(parent: &span, outcome, latency_us),

@@ -19,7 +19,7 @@ use super::operation::Operation;
 use super::origin::Origin;
 use super::requests::Answer;
 use crate::audit::{AdminAction, AuditLog, Effect, Event, Fault, KeyChange, Record};
-use crate::service::Service;
+use crate::service::Running;
 
 /// Request whose end may be an event.
 pub(crate) struct Audited {
@@ -53,17 +53,16 @@ impl AdmissionState {
     pub(crate) fn audit_fault(&self) -> Option<Fault> {
         self.audit_log.get()?.fault()
     }
-}
 
-impl Service {
     /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
     pub(crate) fn audited(
         &self,
+        running: Option<&Running>,
         origin: Origin<'_>,
         caller: Option<&Caller>,
         operation: &Operation<'_>,
     ) -> Option<Box<Audited>> {
-        let log = Arc::clone(self.admission.audit_log.get()?);
+        let log = Arc::clone(self.audit_log.get()?);
         let subject = match operation {
             Operation::Write(op) => Subject::Write((*op).clone()),
             Operation::Commit(transaction, _) => Subject::Commit((*transaction).clone()),
@@ -77,7 +76,7 @@ impl Service {
         let user = match (caller, operation) {
             // The name is not proven, but it is the one that somebody tries.
             (_, Operation::Authenticate(name)) => Some((*name).to_owned()),
-            (Some(Caller::Root), _) if !self.requires_users() => None,
+            (Some(Caller::Root), _) if !running.is_some_and(Running::requires_users) => None,
             (caller, _) => caller.and_then(Caller::name).map(str::to_owned),
         };
         Some(Box::new(Audited {
@@ -97,7 +96,7 @@ impl Service {
         request: String,
         reason: String,
     ) {
-        if let Some(log) = self.admission.audit_log.get() {
+        if let Some(log) = self.audit_log.get() {
             let (time_ms, request) = (self.runtime.wall_ms(), request.into());
             log.write(Event { time_ms, address, user, request, effect: Effect::Denied { reason } }).await;
         }

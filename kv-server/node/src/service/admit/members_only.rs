@@ -14,7 +14,7 @@ use rpc_core::security::Identity;
 
 use super::AdmissionState;
 use crate::follow::cluster::MEMBER_LABEL;
-use crate::service::{Service, answer_by};
+use crate::service::{Running, Service, answer_by};
 
 impl AdmissionState {
     /// Refuses the requests of clients over UDP from now on.
@@ -33,19 +33,53 @@ impl AdmissionState {
     pub(crate) fn is_unproven(&self, ctx: &Ctx) -> bool {
         self.members_only.get().is_some() && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
     }
+
+    /// Checks that the UDP port serves the sender of a call. A refusal names `http_url` as the alternative.
+    pub(crate) fn check_sender(&self, ctx: &Ctx, http_url: Option<&String>) -> Result<(), KvError> {
+        // The key of a user proves that its holder is no member, whatever it claims.
+        let is_member =
+            ctx.client_id >> 64 == u128::from(MEMBER_LABEL) && !matches!(ctx.identity, Identity::Node(_));
+        if self.members_only.get().is_none() || is_member {
+            return Ok(());
+        }
+        let reason = match http_url {
+            Some(url) => {
+                format!("this UDP port is for members only: use etcdctl or another etcd client with {url}")
+            }
+            None => "this UDP port is for members only: use the HTTP port of another member".to_owned(),
+        };
+        Err(KvError::Denied { reason })
+    }
+
+    /// Checks that an unproven call of `follow` may be made without a user.
+    pub(super) fn check_anonymous_follow(&self, running: &Running) -> Result<(), Error> {
+        if running.requires_users() {
+            return Err(Error::denied(
+                "`follow` needs a user with the role root: pass --login NAME for the cluster at --endpoints, and \
+                 --user NAME for its source",
+            ));
+        }
+        if self.guarded_port.get().is_some() {
+            return Err(Error::denied(
+                "clients of this cluster need a certificate or a token, so `follow` needs the cluster's key: make one \
+                 with `kv-server keygen`, and set KV_KEY_FILE for all members and for this command",
+            ));
+        }
+        Ok(())
+    }
 }
 
 impl Service {
-    /// Returns the client of such a call of `follow`. Its rights are not checked yet. A client or an address that the
+    /// Returns the client of an unproven call of `follow`. Its rights are not checked yet. A client or an address that the
     /// call only names does not count.
     pub(crate) async fn login_for_follow(&self, ctx: &Ctx) -> Result<Login, Error> {
         let running = self.running.wait().await;
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        self.require_data(running, deadline).await?;
+        running.require_data(&self.runtime, deadline).await?;
 
         if let Some(credentials) = Credentials::of_call(ctx) {
-            let login = match self.log_in(running, credentials, ctx.address.ip(), deadline).await {
-                Ok(answer) => self.identify(&answer.token).await?,
+            let login = match self.logins().log_in(running, credentials, ctx.address.ip(), deadline).await {
+                Ok(answer) => self.logins().identify(&answer.token).await?,
                 Err(error) if error.auth() == Some(AuthError::NotEnabled) => Caller::Anyone.into(),
                 Err(error) => return Err(error),
             };
@@ -54,35 +88,12 @@ impl Service {
             }
         }
 
-        if self.requires_users() {
-            return Err(Error::denied(
-                "`follow` needs a user with the role root: pass --login NAME for the cluster at --endpoints, and \
-                 --user NAME for its source",
-            ));
-        }
-        if self.admission.guarded_port.get().is_some() {
-            return Err(Error::denied(
-                "clients of this cluster need a certificate or a token, so `follow` needs the cluster's key: make one \
-                 with `kv-server keygen`, and set KV_KEY_FILE for all members and for this command",
-            ));
-        }
+        self.admission.check_anonymous_follow(running)?;
         Ok(Caller::Anyone.into())
     }
 
     /// Checks that the UDP port serves the sender of a call.
     pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
-        // The key of a user proves that its holder is no member, whatever it claims.
-        let is_member =
-            ctx.client_id >> 64 == u128::from(MEMBER_LABEL) && !matches!(ctx.identity, Identity::Node(_));
-        if self.admission.members_only.get().is_none() || is_member {
-            return Ok(());
-        }
-        let reason = match self.cluster.http_url.get() {
-            Some(url) => {
-                format!("this UDP port is for members only: use etcdctl or another etcd client with {url}")
-            }
-            None => "this UDP port is for members only: use the HTTP port of another member".to_owned(),
-        };
-        Err(KvError::Denied { reason })
+        self.admission.check_sender(ctx, self.cluster.http_url.get())
     }
 }

@@ -20,15 +20,17 @@ use raft_node::status::{LogPosition, MemberStatus};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::PeerInfo;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
+use super::ClusterState;
 use super::faults::Faults;
 use crate::audit::{AdminAction, Fault};
 use crate::machine::KvMachine;
+use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::{readiness, refusal, whole};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
-use crate::service::admit::requests;
+use crate::service::admit::{AdmissionState, requests};
 use crate::service::{Running, Service, version};
 
 impl Service {
@@ -52,8 +54,14 @@ impl Service {
 }
 
 /// Returns the status with its counters.
-pub(crate) fn status(service: &Service, running: &Running) -> Status {
-    let mut counters = service.admission.counters();
+pub(crate) fn status(
+    cluster: &ClusterState,
+    admission: &AdmissionState,
+    memory: &MemoryBudget,
+    runtime: &Runtime,
+    running: &Running,
+) -> Status {
+    let mut counters = admission.counters();
     // These read the disk, and the status must not hang on it.
     if running.node.condition().stalled_for.is_none() {
         counters.extend(history_counters(running));
@@ -61,35 +69,35 @@ pub(crate) fn status(service: &Service, running: &Running) -> Status {
     }
     counters.extend(retention_counters(running));
     // Rounded up, so that it is above 100 whenever new keys are refused.
-    let index_percent = service.memory.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
+    let index_percent = memory.used_ratio(&running.node).map(|ratio| (ratio * 100.0).ceil() as u64);
     counters.extend(index_percent.map(|percent| (survey::INDEX_PERCENT.to_owned(), percent)));
-    counters.extend(service.memory.counters(&running.node));
+    counters.extend(memory.counters(&running.node));
     counters.extend(level_counters(running));
     counters.extend(condition_counters(running));
-    counters.extend(service.admission.audit_fault().map(audit_counter));
+    counters.extend(admission.audit_fault().map(audit_counter));
     counters.extend(running.node.cluster_size().map(|size| ("cluster_size".to_owned(), size.voters)));
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
-    let alarm_count = service.raised_alarms().len() as u64;
+    let alarm_count = running.raised_alarms().len() as u64;
     counters.extend((alarm_count > 0).then(|| ("alarms".to_owned(), alarm_count)));
-    let plain_url = service.cluster.http_url.get().filter(|url| url.starts_with("http://"));
+    let plain_url = cluster.http_url.get().filter(|url| url.starts_with("http://"));
     counters.extend(plain_url.map(|_| (survey::HTTP_PLAIN.to_owned(), 1)));
     counters.extend(running.follow.counters());
-    counters.push(("auth_enabled".to_owned(), u64::from(service.requires_users())));
+    counters.push(("auth_enabled".to_owned(), u64::from(running.requires_users())));
     counters.extend(transport_counters(&running.peer.counters()));
-    counters.extend(service.cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
-    let brief = brief_status(service, running);
-    counters.extend(service.cluster.silences.counters(&brief.members));
+    counters.extend(cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
+    let brief = brief_status(cluster, runtime, running);
+    counters.extend(cluster.silences.counters(&brief.members));
     Status { counters, ..brief }
 }
 
 /// Returns the status without its counters, which read the disk.
-pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
+pub(crate) fn brief_status(cluster: &ClusterState, runtime: &Runtime, running: &Running) -> Status {
     let node = readiness::reported_status(&running.node);
     let index = |position: Option<LogPosition>| position.map(|position| position.index);
     let mut phase = readiness::phase_text(&running.node, &node.phase);
     // Scripts compare the phase of a member, which names the causes in its counters instead.
     if node.members.is_empty() {
-        phase = [vec![phase], service.cluster.silences.sentences()].concat().join("; ");
+        phase = [vec![phase], cluster.silences.sentences()].concat().join("; ");
     }
     let security = running.peer.security();
     Status {
@@ -110,15 +118,15 @@ pub(crate) fn brief_status(service: &Service, running: &Running) -> Status {
         members: node.members.into_iter().map(member).collect(),
         sessions: node.sessions as u64,
         version: version(),
-        uptime_ms: milliseconds(service.runtime.now() - service.cluster.started),
-        faults_enabled: service.cluster.faults.is_some(),
+        uptime_ms: milliseconds(runtime.now() - cluster.started),
+        faults_enabled: cluster.faults.is_some(),
         insecure: !security.is_encrypted() || security.accepts_plain(),
         counters: Vec::new(),
     }
 }
 
-pub(crate) fn trace(service: &Service, running: &Running, trace: u128) -> Traced {
-    let now = service.runtime.now();
+pub(crate) fn trace(runtime: &Runtime, running: &Running, trace: u128) -> Traced {
+    let now = runtime.now();
     let span = |span: Span| TraceSpan {
         call: span.call,
         hops: span.hops as u64,
@@ -132,9 +140,9 @@ pub(crate) fn trace(service: &Service, running: &Running, trace: u128) -> Traced
 }
 
 /// Returns whether the node is [alive](liveness), its disk completes its syncs, and its audit file works.
-pub(crate) async fn health_local(service: &Service, running: &Running, deadline: Instant) -> Health {
+pub(crate) async fn health_local(admission: &AdmissionState, running: &Running, deadline: Instant) -> Health {
     let fault = readiness::failure(&running.node).or_else(|| readiness::stall(&running.node));
-    match fault.or_else(|| Some(service.admission.audit_fault()?.to_string())) {
+    match fault.or_else(|| Some(admission.audit_fault()?.to_string())) {
         Some(reason) => Health { healthy: false, reason: Some(reason) },
         None => liveness(running, deadline).await,
     }

@@ -5,37 +5,18 @@ use std::time::Duration;
 
 use kv_port::Error;
 use kv_port::alarm::Raised;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::alarms::{self, Change};
 use crate::machine::levels::LEVEL_ALARMS;
-use crate::service::Service;
+use crate::replica::memory_budget::MemoryBudget;
 use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::store_quota::submit;
+use crate::service::{Running, Service};
 
 impl Service {
-    /// Returns the members for whose lack of space the writes at this node are refused: the leader if its disk is full,
-    /// and this node if it has no memory for more keys.
-    pub(crate) async fn members_without_space(&self) -> Vec<u64> {
-        let Some(running) = self.running() else { return Vec::new() };
-        let mut members =
-            Vec::from_iter(running.node.full_leader(self.runtime.now() + ANSWER_TIME_MAX).await);
-        if self.memory.exceeded(&running.node).is_some() {
-            members.extend(running.node.id_and_led_term().map(|(id, _)| id));
-        }
-        members.dedup();
-        members
-    }
-
-    /// Returns the stored alarms, as far as this node knows.
-    pub(crate) fn raised_alarms(&self) -> Vec<Raised> {
-        // Damage of the row stops the node when it is read for a change.
-        let stored = self.running().and_then(|running| running.node.look(|rows, _| alarms::read(rows)).ok());
-        let raised = stored.unwrap_or_default().raised.into_iter();
-        raised.map(|(member, kind)| Raised { member, alarm: kind.into() }).collect()
-    }
-
     /// Raises or disarms a stored alarm, in one attempt. Returns whether that was a change.
     pub(crate) async fn change_alarm(
         &self,
@@ -45,19 +26,49 @@ impl Service {
     ) -> Result<bool, Error> {
         let admitted = self.admit(origin, Operation::Alarm).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            if !is_raised && running.node.level() < LEVEL_ALARMS {
-                return Ok(false);
-            }
-            running.require_level(&self.runtime, LEVEL_ALARMS, deadline).await?;
-            let change = if is_raised { Change::Raise } else { Change::Disarm };
-            let has_changed = submit(running, change(raised.member, raised.alarm.into()), deadline).await?;
-            // The next list at this node should show it. The outcome stands even if this fails.
-            let _ = access::catch_up(&running.node, deadline).await;
-            Ok::<_, Error>(has_changed)
-        };
+        let work = change(&self.runtime, running, raised, is_raised, deadline);
         admitted.serve(work).await
     }
+}
+
+impl Running {
+    /// Returns the members for whose lack of space the writes at this node are refused: the leader if its disk is full,
+    /// and this node if it has no memory for more keys.
+    pub(crate) async fn members_without_space(&self, runtime: &Runtime, memory: &MemoryBudget) -> Vec<u64> {
+        let mut members = Vec::from_iter(self.node.full_leader(runtime.now() + ANSWER_TIME_MAX).await);
+        if memory.exceeded(&self.node).is_some() {
+            members.extend(self.node.id_and_led_term().map(|(id, _)| id));
+        }
+        members.dedup();
+        members
+    }
+
+    /// Returns the stored alarms, as far as this node knows.
+    pub(crate) fn raised_alarms(&self) -> Vec<Raised> {
+        // Damage of the row stops the node when it is read for a change.
+        let stored = self.node.look(|rows, _| alarms::read(rows));
+        let raised = stored.unwrap_or_default().raised.into_iter();
+        raised.map(|(member, kind)| Raised { member, alarm: kind.into() }).collect()
+    }
+}
+
+/// Commits the change of an alarm. Returns whether it had an effect.
+async fn change(
+    runtime: &Runtime,
+    running: &Running,
+    raised: Raised,
+    is_raised: bool,
+    deadline: Instant,
+) -> Result<bool, Error> {
+    if !is_raised && running.node.level() < LEVEL_ALARMS {
+        return Ok(false);
+    }
+    running.require_level(runtime, LEVEL_ALARMS, deadline).await?;
+    let change = if is_raised { Change::Raise } else { Change::Disarm };
+    let has_changed = submit(running, change(raised.member, raised.alarm.into()), deadline).await?;
+    // The next list at this node should show it. The outcome stands even if this fails.
+    let _ = access::catch_up(&running.node, deadline).await;
+    Ok(has_changed)
 }
 
 /// Maximum time to wait for the leader. Health checks ask for alarms, and have little time themselves.

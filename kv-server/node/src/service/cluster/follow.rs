@@ -23,8 +23,9 @@ use crate::service::{Running, Service, answer_by};
 impl KvFollow for Service {
     // As the status of the node, it needs neither a right nor a quorum.
     async fn follow_status(&self, ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError> {
-        self.require_data(self.running.wait().await, answer_by(self.runtime.now(), ctx.deadline)).await?;
-        self.relations(asks_leader).await
+        let running = self.running.wait().await;
+        running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?;
+        running.relations(asks_leader).await
     }
 
     async fn follow_order(&self, ctx: Ctx, order: FollowOrder) -> Result<FollowStatus, KvError> {
@@ -58,10 +59,10 @@ impl Followed for Service {
             self.admit_follower(&ctx, running).await.map_err(source_error)?;
         }
 
-        let is_open_poll = matches!(question, Question::Changes(_)) && !self.requires_users();
+        let is_open_poll = matches!(question, Question::Changes(_)) && !running.requires_users();
         let answer = cluster::serve(&self.runtime, &running.node, pair, question, deadline).await?;
         // Authentication may have been turned on during the wait, before these changes were made.
-        if is_open_poll && self.requires_users() {
+        if is_open_poll && running.requires_users() {
             self.admit_follower(&ctx, running).await.map_err(source_error)?;
         }
         Ok(answer)
@@ -91,18 +92,7 @@ impl Service {
         if self.admission.is_unproven(ctx) {
             return self.admit(ctx, Operation::Follow { replaces: false }).await.map(drop);
         }
-        Ok(self.require_data(running, answer_by(self.runtime.now(), ctx.deadline)).await?)
-    }
-
-    /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
-    pub(crate) async fn relations(&self, asks_leader: bool) -> Result<FollowStatus, KvError> {
-        let Running { node, peer, follow } = self.running.wait().await;
-        let own = follow.status().map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        let Some(leader) = node.leader_address().filter(|_| asks_leader && own.following.is_some()) else {
-            return Ok(own);
-        };
-        let leader = KvFollowClient::new(peer.remote(leader));
-        Ok(leader.follow_status(false).timeout(LEADER_TIMEOUT).once().await.unwrap_or(own))
+        Ok(running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?)
     }
 }
 
@@ -151,6 +141,17 @@ impl Running {
             return Ok(source);
         }
         self.cluster()
+    }
+
+    /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
+    pub(crate) async fn relations(&self, asks_leader: bool) -> Result<FollowStatus, KvError> {
+        let Self { node, peer, follow } = self;
+        let own = follow.status().map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        let Some(leader) = node.leader_address().filter(|_| asks_leader && own.following.is_some()) else {
+            return Ok(own);
+        };
+        let leader = KvFollowClient::new(peer.remote(leader));
+        Ok(leader.follow_status(false).timeout(LEADER_TIMEOUT).once().await.unwrap_or(own))
     }
 }
 

@@ -7,12 +7,13 @@ use kv_port::Error;
 use raft_node::host::Export;
 use raft_node::status::Status;
 use rpc_core::rpc::{Ctx, Never};
+use rpc_core::runtime::Runtime;
 
 use crate::machine::levels::LEVEL_LARGE;
 use crate::replica::whole;
-use crate::service::Service;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
+use crate::service::{Running, Service};
 
 impl KvHttp for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
@@ -37,14 +38,15 @@ impl Service {
 
     /// Checks that a client may ask for a snapshot, as far as this node knows.
     pub(crate) async fn check_exporter(&self, origin: Origin<'_>) -> Result<(), Error> {
-        let operation = if self.is_alone().await { Operation::OwnSnapshot } else { Operation::Operate };
+        let is_alone = self.running.wait().await.is_alone(&self.runtime).await;
+        let operation = if is_alone { Operation::OwnSnapshot } else { Operation::Operate };
         self.admit(origin, operation).await.map(drop)
     }
 
     /// Begins to export a state that has every write that was answered before. Without a quorum, it exports the state of this
     /// node, as etcd does: that is the first step of a recovery.
     pub(crate) async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
-        if self.is_alone().await {
+        if self.running.wait().await.is_alone(&self.runtime).await {
             let admitted = self.admit(origin, Operation::OwnSnapshot).await?;
             let node = &admitted.running.node;
             tracing::warn!(
@@ -58,17 +60,19 @@ impl Service {
         let deadline = deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
         admitted.serve(whole::only_whole(node, node.export(deadline))).await
     }
+}
 
+impl Running {
     /// Returns whether the node has no leader, and finds none in the time of an election.
-    async fn is_alone(&self) -> bool {
-        let node = &self.running.wait().await.node;
+    async fn is_alone(&self, runtime: &Runtime) -> bool {
+        let node = &self.node;
         let is_led = |status: &Status| status.is_ready() && node.hears_leader();
-        node.wait_for(is_led, self.runtime.now() + ELECTION_TIME).await.is_err()
+        node.wait_for(is_led, runtime.now() + ELECTION_TIME).await.is_err()
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
     pub(crate) fn names_event_clusters(&self) -> bool {
-        self.running.get().is_some_and(|running| running.node.level() >= LEVEL_LARGE)
+        self.node.level() >= LEVEL_LARGE
     }
 }
 

@@ -13,41 +13,46 @@ use rpc_core::rpc::{Ctx, Never};
 use rpc_core::security::{Identity, KeyId, PublicKey};
 
 use crate::machine::{KvMachine, auth};
-use crate::replica::workers::WhileAwaited;
+use crate::replica::workers::{WhileAwaited, Workers};
 use crate::service::{Running, Service};
 
 // Neither method needs a right or a quorum: the caller has proved a key, and learns no secret but that of all users.
 impl KvKeys for Service {
     async fn key_use(&self, ctx: Ctx) -> Result<KeyUse, Never> {
         let running = self.running.wait().await;
-        let mut answer = KeyUse::default();
-        let Some(keys) = running.peer.security().for_clients() else { return Ok(answer) };
-        answer.keys = keys.iter().map(|keys| keys.id().to_string()).collect();
-        if keys.has_two() {
-            let clients = without_key(running.peer.peers(), keys.newest().id());
-            answer.old_count = clients.len() as u64;
-            let may_see_names = ctx.identity == Identity::SharedKey;
-            if may_see_names {
-                let listed = clients.values().take(OLD_CLIENTS_MAX);
-                answer.old_clients = listed.map(|client| describe(running, client)).collect();
-            }
-
-            // This reads the row of each user, which is no work for the thread of consensus.
-            let shown = Arc::clone(&self.cluster.shown_keys);
-            let node = running.node.clone();
-            let new = keys.newest().id();
-            let listing = async move { shown.files(&node, new, may_see_names) };
-            let listed = WhileAwaited::new(self.workers.runtime().spawn("key files", listing)).await;
-            // The node notices a failed disk by itself.
-            answer.user_files = listed.ok().and_then(Result::ok);
-        }
-        Ok(answer)
+        Ok(key_use(&self.cluster.shown_keys, &self.workers, running, &ctx).await)
     }
 
     async fn user_keys(&self, _ctx: Ctx) -> Result<String, Never> {
         let keys = self.running.wait().await.peer.security().for_clients();
         Ok(keys.as_ref().map(UserKey::cluster_keys_text).unwrap_or_default())
     }
+}
+
+/// Returns the keys that this node accepts, and the clients that lack the newest one.
+async fn key_use(shown: &Arc<ShownKeys>, workers: &Workers, running: &Running, ctx: &Ctx) -> KeyUse {
+    let mut answer = KeyUse::default();
+    let Some(keys) = running.peer.security().for_clients() else { return answer };
+    answer.keys = keys.iter().map(|keys| keys.id().to_string()).collect();
+    if keys.has_two() {
+        let clients = without_key(running.peer.peers(), keys.newest().id());
+        answer.old_count = clients.len() as u64;
+        let may_see_names = ctx.identity == Identity::SharedKey;
+        if may_see_names {
+            let listed = clients.values().take(OLD_CLIENTS_MAX);
+            answer.old_clients = listed.map(|client| describe(running, client)).collect();
+        }
+
+        // This reads the row of each user, which is no work for the thread of consensus.
+        let shown = Arc::clone(shown);
+        let node = running.node.clone();
+        let new = keys.newest().id();
+        let listing = async move { shown.files(&node, new, may_see_names) };
+        let listed = WhileAwaited::new(workers.runtime().spawn("key files", listing)).await;
+        // The node notices a failed disk by itself.
+        answer.user_files = listed.ok().and_then(Result::ok);
+    }
+    answer
 }
 
 /// Key of the cluster with which each user last connected to this process. Only a connection proves that a file has a

@@ -10,10 +10,12 @@ use raft_node::timings::Stage;
 use super::admin::microseconds;
 use crate::machine::KvMachine;
 use crate::replica::readiness;
-use crate::service::Service;
+use crate::replica::workers::Workers;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::recent::LastMinute;
 use crate::service::aside;
+use crate::service::watches::WatchesState;
+use crate::service::{Running, Service};
 
 /// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
 const ROWS_MAX: usize = 100;
@@ -25,20 +27,32 @@ impl Service {
         self.check_operator(origin).await?;
         let node = &self.running.wait().await.node;
         let minute = self.admission.last_minute(self.runtime.now());
-        let times = times(node, &minute);
-        let count_watches = self.watches.counter();
-
-        let report = async move {
-            let clients = busiest_clients(minute.clients().chain(count_watches()), ROWS_MAX);
-            let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
-            Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
-        };
-        aside(&self.workers, report).await
+        report(&self.workers, &self.watches, node, minute).await
     }
+}
 
+/// Returns the report about the last minute. A worker ranks the clients and prefixes.
+async fn report(
+    workers: &Workers,
+    watches: &WatchesState,
+    node: &Node<KvMachine>,
+    minute: LastMinute,
+) -> Result<MemberLoad, Error> {
+    let times = times(node, &minute);
+    let count_watches = watches.counter();
+
+    let report = async move {
+        let clients = busiest_clients(minute.clients().chain(count_watches()), ROWS_MAX);
+        let prefixes = busiest_prefixes(minute.prefixes(), ROWS_MAX);
+        Ok(MemberLoad { clients, prefixes, total: minute.total(), times })
+    };
+    aside(workers, report).await
+}
+
+impl Running {
     /// Returns the parts of the proposals in a trace.
-    pub(crate) async fn splits_of(&self, trace: u128) -> TraceSplits {
-        let traced = self.running.wait().await.node.timings().of_trace(trace);
+    pub(crate) fn splits_of(&self, trace: u128) -> TraceSplits {
+        let traced = self.node.timings().of_trace(trace);
         let splits = traced.into_iter().map(|traced| TraceSplit {
             call: traced.call,
             append_us: microseconds(traced.split.append),

@@ -8,7 +8,7 @@ use kv_client_protocol::api::{
 use kv_port::Error;
 use raft_node::outcome::Consistency;
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::audit::AdminAction;
 use crate::machine::levels::LEVEL_ROSTER;
@@ -16,11 +16,12 @@ use crate::replica::refusal;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests;
-use crate::service::{Service, answer_by};
+use crate::service::{Running, Service, answer_by};
 
 impl KvRoster for Service {
     async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
-        self.recent_roster(answer_by(self.runtime.now(), ctx.deadline)).await
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        self.running.wait().await.recent_roster(&self.runtime, deadline).await
     }
 
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
@@ -30,20 +31,6 @@ impl KvRoster for Service {
 }
 
 impl Service {
-    /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most
-    /// when there is no quorum.
-    pub(crate) async fn recent_roster(&self, deadline: Instant) -> Result<Roster, KvError> {
-        let running = self.running.wait().await;
-        self.require_data(running, deadline).await?;
-
-        let node = &running.node;
-        if node.status().is_ready() {
-            let deadline = deadline.min(self.runtime.now() + CATCH_UP_TIME_MAX);
-            let _ = node.read(Consistency::Linearizable, deadline, |_| Ok(())).await;
-        }
-        Ok(node.roster())
-    }
-
     /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.
     pub(crate) async fn change_roster_for(
         &self,
@@ -53,20 +40,47 @@ impl Service {
         let admitted =
             self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            if let RosterChange::Add { peer_urls, .. } | RosterChange::Update { peer_urls, .. } = &change
-                && let Some(reason) = peer_urls.iter().find_map(|url| peer_address(url).err())
-            {
-                return Ok(Err(RosterError::Invalid { reason }));
-            }
-            running.require_level(&self.runtime, LEVEL_ROSTER, deadline).await?;
-            let changed = running.node.change_roster(change, deadline).await;
-            match changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, &running.node))) {
-                Err(RosterError::Change(ChangeError::Refused(error))) => Err(Error::from(error)),
-                changed => Ok(changed.map(|id| Changed { id })),
-            }
-        };
+        let work = change_roster(&self.runtime, running, change, deadline);
         admitted.serve_as(work, requests::roster_changed).await
+    }
+}
+
+impl Running {
+    /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most
+    /// when there is no quorum.
+    pub(crate) async fn recent_roster(
+        &self,
+        runtime: &Runtime,
+        deadline: Instant,
+    ) -> Result<Roster, KvError> {
+        self.require_data(runtime, deadline).await?;
+
+        let node = &self.node;
+        if node.status().is_ready() {
+            let deadline = deadline.min(runtime.now() + CATCH_UP_TIME_MAX);
+            let _ = node.read(Consistency::Linearizable, deadline, |_| Ok(())).await;
+        }
+        Ok(node.roster())
+    }
+}
+
+/// Makes a change of the roster. The inner error is the leader's reason against it.
+async fn change_roster(
+    runtime: &Runtime,
+    running: &Running,
+    change: RosterChange,
+    deadline: Instant,
+) -> Result<Result<Changed, RosterError>, Error> {
+    if let RosterChange::Add { peer_urls, .. } | RosterChange::Update { peer_urls, .. } = &change
+        && let Some(reason) = peer_urls.iter().find_map(|url| peer_address(url).err())
+    {
+        return Ok(Err(RosterError::Invalid { reason }));
+    }
+    running.require_level(runtime, LEVEL_ROSTER, deadline).await?;
+    let changed = running.node.change_roster(change, deadline).await;
+    match changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, &running.node))) {
+        Err(RosterError::Change(ChangeError::Refused(error))) => Err(Error::from(error)),
+        changed => Ok(changed.map(|id| Changed { id })),
     }
 }
 

@@ -11,7 +11,7 @@ use raft_node::SIZE_LEVEL;
 use raft_node::outcome::Consistency;
 use raft_node::status::{MemberStatus, Role};
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Mutex;
 
 use crate::audit::AdminAction;
@@ -36,14 +36,25 @@ impl KvSize for Service {
         let action = AdminAction::Resize { size: request.size };
         let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async { split(Leader::of(self, running, deadline)?.resize(request.size).await) };
+        let work = async {
+            split(
+                Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?
+                    .resize(request.size)
+                    .await,
+            )
+        };
         admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
     }
 
     async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError> {
         self.check_sender(&ctx)?;
         let running = self.running.wait().await;
-        let leader = Leader::of(self, running, answer_by(self.runtime.now(), ctx.deadline))?;
+        let leader = Leader::of(
+            &self.cluster.sizing,
+            &self.runtime,
+            running,
+            answer_by(self.runtime.now(), ctx.deadline),
+        )?;
         // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
         if let Admission::Answer(reply) = plan::admission(&leader.view(), &request) {
             return Ok(reply);
@@ -66,26 +77,32 @@ fn split<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, Kv
 
 /// One request on the leader.
 struct Leader<'a> {
-    service: &'a Service,
+    sizing: &'a Sizing,
+    runtime: &'a Runtime,
     running: &'a Running,
     pattern: &'a Pattern,
     deadline: Instant,
 }
 
 impl<'a> Leader<'a> {
-    fn of(service: &'a Service, running: &'a Running, deadline: Instant) -> Result<Self, KvError> {
+    fn of(
+        sizing: &'a Sizing,
+        runtime: &'a Runtime,
+        running: &'a Running,
+        deadline: Instant,
+    ) -> Result<Self, KvError> {
         if running.node.status().role != Role::Leader {
             return Err(KvError::NotLeader { leader: running.other_leader() });
         }
-        let pattern = service.cluster.sizing.pattern.get().ok_or_else(|| KvError::Denied {
+        let pattern = sizing.pattern.get().ok_or_else(|| KvError::Denied {
             reason: "the leader was not started with --size and a pattern in --members".to_owned(),
         })?;
-        Ok(Self { service, running, pattern, deadline })
+        Ok(Self { sizing, runtime, running, pattern, deadline })
     }
 
     async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
         // Nodes do not queue here, so a resize waits for one of them at most.
-        let Ok(_turn) = self.service.cluster.sizing.turn.try_lock() else {
+        let Ok(_turn) = self.sizing.turn.try_lock() else {
             return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
         };
         self.catch_up().await?;
@@ -109,8 +126,7 @@ impl<'a> Leader<'a> {
             let reason = format!("the size must be from 1 to {CLUSTER_SIZE_MAX}");
             return Err(KvError::Denied { reason }.into());
         }
-        let turn =
-            self.service.runtime.timeout_at(self.deadline, self.service.cluster.sizing.turn.lock()).await;
+        let turn = self.runtime.timeout_at(self.deadline, self.sizing.turn.lock()).await;
         let _turn = turn.map_err(|_| KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS })?;
         self.catch_up().await?;
         let surplus = match self.plan(size).await {
@@ -146,7 +162,7 @@ impl<'a> Leader<'a> {
 
     /// Returns the steps to `size`. Waits a moment for silent voters, since a new leader has not heard from all yet.
     async fn plan(&self, size: u64) -> Resize {
-        let runtime = &self.service.runtime;
+        let runtime = self.runtime;
         let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
         loop {
             let plan = plan::resize(&self.view(), size);
@@ -158,10 +174,7 @@ impl<'a> Leader<'a> {
     }
 
     async fn store(&self, size: u64) -> Result<(), ChangeError> {
-        self.running
-            .require_level(&self.service.runtime, SIZE_LEVEL, self.deadline)
-            .await
-            .map_err(KvError::from)?;
+        self.running.require_level(self.runtime, SIZE_LEVEL, self.deadline).await.map_err(KvError::from)?;
         if !self.running.node.order_size(size, self.deadline).await {
             return Err(ChangeError::Unfinished { step: "storing the size".to_owned() });
         }
@@ -173,7 +186,7 @@ impl<'a> Leader<'a> {
         let node = &self.running.node;
         let read = node.read(Consistency::Linearizable, self.deadline, |_| Ok(())).await;
         read.map_err(|error| refusal::of_read(error, node))?;
-        Self::of(self.service, self.running, self.deadline).map(drop)
+        Self::of(self.sizing, self.runtime, self.running, self.deadline).map(drop)
     }
 
     async fn change(&self, change: MemberChange) -> Result<u64, ChangeError> {
@@ -184,7 +197,7 @@ impl<'a> Leader<'a> {
 
     /// Returns the incarnation of the node that answers at `address`.
     async fn incarnation_at(&self, address: &str) -> Option<u128> {
-        let runtime = &self.service.runtime;
+        let runtime = self.runtime;
         let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
         while runtime.now() < patience {
             if let Some(socket) = self.running.node.address_of(address) {

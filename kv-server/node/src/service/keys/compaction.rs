@@ -1,21 +1,23 @@
 //! Compactions for clients of etcd's API: see [`crate::machine::compaction`].
 
-use kv_client_protocol::api::KvError;
+use kv_client_protocol::api::{KvError, Login};
 use kv_port::Error;
 use kv_port::history::Compaction;
 use raft_node::command::Record;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
+use rpc_core::runtime::{Instant, Runtime};
 
+use super::limits::Space;
 use super::prepare::{ANY_LEVEL, Proposed};
 use crate::machine::compaction;
 use crate::machine::levels::LEVEL_DECIDED;
 use crate::machine::levels::LEVEL_LARGE;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
-use crate::service::Service;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin};
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::{Running, Service};
 
 impl Service {
     /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
@@ -28,19 +30,7 @@ impl Service {
             return Ok(None);
         }
         let admitted = self.admit(origin, Operation::Operate).await?;
-        let node = &admitted.running.node;
-        let last = |rows: &dyn VersionsRead| compaction::last(rows);
-        let read = node.read_versions(Consistency::Linearizable, admitted.deadline, last).await;
-        let Read { value: last, revision: present, .. } =
-            read.map_err(|error| refusal::of_read(error, node))?;
-        Ok(if revision > present {
-            Some(Compaction::Future)
-        } else if last.is_some_and(|last| revision <= last) {
-            Some(Compaction::Passed)
-        } else {
-            // Before, a compaction has no effect.
-            (node.level() < LEVEL_LARGE).then_some(Compaction::Done { present })
-        })
+        judge(admitted.running, revision, admitted.deadline).await
     }
 
     /// Compacts the revisions before `revision`, in one attempt.
@@ -54,13 +44,7 @@ impl Service {
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
-        let work = async {
-            self.space(running).prepare(id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
-            let command = TransactionCommand::Compact(revision);
-            let attempt = proposal::Attempt::new(id, &command)?;
-            let record = proposal::commit(&running.node, attempt, command, &sender, deadline).await?;
-            outcome(&record)
-        };
+        let work = compact(self.space(running), id, revision, &sender, deadline);
         admitted.serve(work).await
     }
 
@@ -69,24 +53,59 @@ impl Service {
     pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
         let admitted = self.admit(origin, Operation::Operate).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let node = &running.node;
-        let work = async {
-            running.require_level(&self.runtime, LEVEL_LARGE, deadline).await?;
-            let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
-            let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
-            let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;
-            proposal::settled(node.submit(command, deadline).await, node)?;
-            Ok::<_, Error>(())
-        };
+        let work = submit(&self.runtime, running, revision, deadline);
         admitted.serve(work).await
     }
+}
 
+impl Running {
     /// Returns the last revision that is compacted, as far as this node knows.
     pub(crate) fn compacted(&self) -> u64 {
-        let Some(running) = self.running() else { return 0 };
         // Damage of the row stops the node when it is read for a write.
-        running.node.look(|rows, _| compaction::compacted(rows)).unwrap_or_default()
+        self.node.look(|rows, _| compaction::compacted(rows)).unwrap_or_default()
     }
+}
+
+/// Returns the outcome of a compaction, or `None` if it must be proposed.
+async fn judge(running: &Running, revision: u64, deadline: Instant) -> Result<Option<Compaction>, Error> {
+    let node = &running.node;
+    let last = |rows: &dyn VersionsRead| compaction::last(rows);
+    let read = node.read_versions(Consistency::Linearizable, deadline, last).await;
+    let Read { value: last, revision: present, .. } = read.map_err(|error| refusal::of_read(error, node))?;
+    Ok(if revision > present {
+        Some(Compaction::Future)
+    } else if last.is_some_and(|last| revision <= last) {
+        Some(Compaction::Passed)
+    } else {
+        // Before, a compaction has no effect.
+        (node.level() < LEVEL_LARGE).then_some(Compaction::Done { present })
+    })
+}
+
+/// Commits a compaction as a write of a session.
+async fn compact(
+    space: Space<'_>,
+    id: WriteId,
+    revision: u64,
+    sender: &Login,
+    deadline: Instant,
+) -> Result<Compaction, Error> {
+    space.prepare(id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
+    let command = TransactionCommand::Compact(revision);
+    let attempt = proposal::Attempt::new(id, &command)?;
+    let record = proposal::commit(&space.running.node, attempt, command, sender, deadline).await?;
+    outcome(&record)
+}
+
+/// Commits a compaction without a session, up to the present revision at most.
+async fn submit(runtime: &Runtime, running: &Running, revision: u64, deadline: Instant) -> Result<(), Error> {
+    let node = &running.node;
+    running.require_level(runtime, LEVEL_LARGE, deadline).await?;
+    let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
+    let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
+    let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;
+    proposal::settled(node.submit(command, deadline).await, node)?;
+    Ok(())
 }
 
 fn outcome(record: &Record) -> Result<Compaction, Error> {

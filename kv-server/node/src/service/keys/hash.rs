@@ -11,14 +11,15 @@ use kv_port::history::KeysHash;
 use kv_port::{Error, RequestContext};
 use raft_node::host::{Compacted, PinError};
 use raft_node::machine::{Version, VersionsRead};
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::compaction;
 use crate::machine::keys::{self, Found};
-use crate::service::admit::access;
 use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
-use crate::service::{Service, answer_by};
+use crate::service::admit::{AdmissionState, access};
+use crate::service::{Running, Service, answer_by};
 
 impl Service {
     /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
@@ -28,51 +29,60 @@ impl Service {
         context: &RequestContext,
         revision: Option<u64>,
     ) -> Result<Option<KeysHash>, Error> {
-        let origin = || Origin::Port { context, deadline: self.runtime.now() + context.timeout };
-        let mut admitted = self.admit(origin(), Operation::Operate).await?;
+        let origin = Origin::Port { context, deadline: self.runtime.now() + context.timeout };
+        let mut admitted = self.admit(origin, Operation::Operate).await?;
         drop(admitted.permit.take());
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let node = &running.node;
-        let work = async {
-            // The client may know the revision from another member.
-            if revision.is_some_and(|revision| revision > node.look(|_, applied| applied.revision)) {
-                access::catch_up(node, deadline).await?;
-            }
-            let pin = match revision {
-                Some(revision) => node.pin_at(revision).map_err(|Compacted { begin }| compacted(begin))?,
-                None => node.pin(),
-            };
-            let revision = pin.revision();
-            let bounds = |rows: &dyn VersionsRead| Ok((rows.span().newest, compaction::last(rows)?));
-            let (present, last) = node.read_pinned(&pin, bounds).map_err(lost)?;
-            if revision > present {
-                return Ok(None);
-            }
-            if let Some(last) = last.filter(|last| revision < *last) {
-                return Err(compacted(last));
-            }
-            let mut crc = Crc::new();
-            // The hash of nothing would be 0, which clients take for a missing one.
-            crc.update(b"keys");
-            let mut next = Some(Bytes::new());
-            while let Some(from) = next {
-                let origin = origin();
-                let deadline = answer_by(self.runtime.now(), origin.deadline());
-                let mut turn = self.take_turn(origin, &context.login, Load::Range, deadline).await?;
-                let page =
-                    node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;
-                page.add_to(&mut crc);
-                if let Some(turn) = &mut turn {
-                    turn.weigh(page.size);
-                }
-                drop(turn);
-                next = page.next;
-                tokio::task::yield_now().await;
-            }
-            Ok::<_, Error>(Some(KeysHash { hash: crc.sum(), revision, present, compacted: last }))
-        };
+        let work = hash(&self.runtime, &self.admission, running, context, revision, deadline);
         admitted.serve(work).await
     }
+}
+
+/// Hashes the keys at `revision`. Each page waits for a turn of its own.
+async fn hash(
+    runtime: &Runtime,
+    admission: &AdmissionState,
+    running: &Running,
+    context: &RequestContext,
+    revision: Option<u64>,
+    deadline: Instant,
+) -> Result<Option<KeysHash>, Error> {
+    let node = &running.node;
+    // The client may know the revision from another member.
+    if revision.is_some_and(|revision| revision > node.look(|_, applied| applied.revision)) {
+        access::catch_up(node, deadline).await?;
+    }
+    let pin = match revision {
+        Some(revision) => node.pin_at(revision).map_err(|Compacted { begin }| compacted(begin))?,
+        None => node.pin(),
+    };
+    let revision = pin.revision();
+    let bounds = |rows: &dyn VersionsRead| Ok((rows.span().newest, compaction::last(rows)?));
+    let (present, last) = node.read_pinned(&pin, bounds).map_err(lost)?;
+    if revision > present {
+        return Ok(None);
+    }
+    if let Some(last) = last.filter(|last| revision < *last) {
+        return Err(compacted(last));
+    }
+    let mut crc = Crc::new();
+    // The hash of nothing would be 0, which clients take for a missing one.
+    crc.update(b"keys");
+    let mut next = Some(Bytes::new());
+    while let Some(from) = next {
+        let origin = Origin::Port { context, deadline: runtime.now() + context.timeout };
+        let deadline = answer_by(runtime.now(), origin.deadline());
+        let mut turn = admission.take_turn(running, origin, &context.login, Load::Range, deadline).await?;
+        let page = node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;
+        page.add_to(&mut crc);
+        if let Some(turn) = &mut turn {
+            turn.weigh(page.size);
+        }
+        drop(turn);
+        next = page.next;
+        tokio::task::yield_now().await;
+    }
+    Ok(Some(KeysHash { hash: crc.sum(), revision, present, compacted: last }))
 }
 
 struct Page {

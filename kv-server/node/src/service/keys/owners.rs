@@ -18,7 +18,8 @@ use ring::digest::{Context, SHA256};
 use rpc_core::runtime::Instant;
 
 use crate::replica::refusal;
-use crate::service::{Admitted, Running};
+use crate::service::Running;
+use crate::service::admit::admitted::Admitted;
 
 /// Owners of the sessions that were looked up: the first half of their nonces. They never change, and ids are never
 /// used again.

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,9 +13,9 @@ use kv_client_protocol::api::{
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
-use crate::backup::Question;
+use crate::backup::{Backups, Question};
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
 use crate::machine::{KvMachine, follow};
 use crate::service::admit::operation::Operation;
@@ -33,53 +34,48 @@ impl KvPast for Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let read = async {
             let is_time = matches!(request.point, Point::TimeMs(_));
-            let reply = self.read_past(running, request, &keys, deadline).await?;
+            let reply = read_past(&self.runtime, &self.backups, running, request, &keys, deadline).await?;
             Ok::<_, KvError>(if is_time { unless_copied(running, reply) } else { reply })
         };
         admitted.serve(read).await
     }
 }
 
-impl Service {
-    async fn read_past(
-        &self,
-        running: &Running,
-        request: PastRequest,
-        keys: &KeyRange,
-        deadline: Instant,
-    ) -> Result<PastReply, KvError> {
-        let node = &running.node;
-        running.require_versions(&self.runtime, deadline).await?;
-        running.catch_up(deadline).await?;
-        let disk = |error: io::Error| KvError::Disk { reason: error.to_string() };
-        let span = node.look(|rows, _| rows.span());
-        let revision = match request.point {
-            Point::Revision(revision) if revision > span.newest => {
-                return Ok(PastReply::Unreachable(format!(
-                    "the cluster is only at revision {}",
-                    span.newest
-                )));
-            }
-            Point::Revision(revision) => Some(revision),
-            Point::TimeMs(time_ms) => revision_at(node, time_ms).await.map_err(disk)?,
-        };
-        if let Some(revision) = revision
-            && let Some(page) =
-                node.load(|rows| page(rows, keys, &request.from, revision)).await.map_err(disk)?
-        {
-            return Ok(PastReply::Page(page));
+async fn read_past(
+    runtime: &Runtime,
+    backups: &OnceLock<Arc<Backups>>,
+    running: &Running,
+    request: PastRequest,
+    keys: &KeyRange,
+    deadline: Instant,
+) -> Result<PastReply, KvError> {
+    let node = &running.node;
+    running.require_versions(runtime, deadline).await?;
+    running.catch_up(deadline).await?;
+    let disk = |error: io::Error| KvError::Disk { reason: error.to_string() };
+    let span = node.look(|rows, _| rows.span());
+    let revision = match request.point {
+        Point::Revision(revision) if revision > span.newest => {
+            return Ok(PastReply::Unreachable(format!("the cluster is only at revision {}", span.newest)));
         }
-        let history = format!("the history begins at revision {}", span.oldest);
-        let Some(backups) = self.backups.get() else {
-            return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
-        };
-        let question =
-            Question { request, oldest: span.oldest, replaced_at: running.follow.relations().replaced_at };
-        Ok(match backups.lookups.page(&question, deadline.min(self.runtime.now() + WAIT_MAX)).await {
-            PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
-            reply => reply,
-        })
+        Point::Revision(revision) => Some(revision),
+        Point::TimeMs(time_ms) => revision_at(node, time_ms).await.map_err(disk)?,
+    };
+    if let Some(revision) = revision
+        && let Some(page) = node.load(|rows| page(rows, keys, &request.from, revision)).await.map_err(disk)?
+    {
+        return Ok(PastReply::Page(page));
     }
+    let history = format!("the history begins at revision {}", span.oldest);
+    let Some(backups) = backups.get() else {
+        return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
+    };
+    let question =
+        Question { request, oldest: span.oldest, replaced_at: running.follow.relations().replaced_at };
+    Ok(match backups.lookups.page(&question, deadline.min(runtime.now() + WAIT_MAX)).await {
+        PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
+        reply => reply,
+    })
 }
 
 /// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which

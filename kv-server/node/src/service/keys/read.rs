@@ -14,14 +14,14 @@ use kv_client_protocol::api::{
 use kv_port::txn::is_one_key;
 use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
 use crate::machine::lease::EXPIRY_WRITER;
 use crate::machine::{follow, row_key};
 use crate::replica::refusal;
+use crate::service::Running;
 use crate::service::admit::access;
-use crate::service::{Running, Service};
 
 impl Running {
     /// Reads keys. Only the reads of a standby go on to [`Follow`](crate::follow::Follow).
@@ -150,13 +150,13 @@ pub(crate) async fn read(
 
 /// Returns the kept versions of a key, with their writers.
 pub(crate) async fn versions(
-    service: &Service,
+    runtime: &Runtime,
     running: &Running,
     request: VersionsRequest,
     deadline: Instant,
 ) -> Result<HistoryReply, KvError> {
     let VersionsRequest { key, before, limit } = request;
-    running.require_versions(&service.runtime, deadline).await?;
+    running.require_versions(runtime, deadline).await?;
     if let Some(At { cluster: Some(cluster), .. }) = before {
         running.check_lineage(cluster)?;
     }

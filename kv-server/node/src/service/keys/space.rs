@@ -13,6 +13,7 @@ use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
+use super::limits::Space;
 use crate::machine::{keys, row_key};
 use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
@@ -33,7 +34,7 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             let reply = aside(&self.workers, count(running.clone(), request, deadline)).await?;
-            let quotas = self.quotas_around(running, &login, &range.from).await?;
+            let quotas = self.space(running).quotas_around(&login, &range.from).await?;
             Ok::<_, KvError>(SpaceReply { quotas, ..reply })
         };
         admitted.serve(work).await
@@ -43,24 +44,22 @@ impl Service {
     pub(crate) async fn quotas_for(&self, origin: Origin<'_>) -> Result<Vec<QuotaStatus>, Error> {
         let admitted = self.admit(origin, Operation::Quotas).await?;
         let login = admitted.access.login.clone();
-        let work = self.quotas_around(admitted.running, &login, b"");
+        let space = self.space(admitted.running);
+        let work = space.quotas_around(&login, b"");
         admitted.serve(work).await
     }
+}
 
+impl Space<'_> {
     /// Returns the quotas that enclose a prefix or lie within it, if the client may read their keys.
-    async fn quotas_around(
-        &self,
-        running: &Running,
-        login: &Login,
-        prefix: &[u8],
-    ) -> Result<Vec<QuotaStatus>, KvError> {
+    async fn quotas_around(&self, login: &Login, prefix: &[u8]) -> Result<Vec<QuotaStatus>, KvError> {
         let mut found = Vec::new();
-        for active in self.keys.prefix_quotas.all().iter() {
+        for active in self.prefix_quotas.all().iter() {
             let quota = &active.quota;
             let overlaps = quota.prefix.starts_with(prefix) || prefix.starts_with(&quota.prefix);
             let keys = KeyRange::of_prefix(quota.prefix.clone());
-            if overlaps && running.node.look(|rows, _| access::may_read_range(rows, login, keys)) {
-                let used = self.space(running).quota_use(quota).await?;
+            if overlaps && self.running.node.look(|rows, _| access::may_read_range(rows, login, keys)) {
+                let used = self.quota_use(quota).await?;
                 found.push(QuotaStatus {
                     prefix: String::from_utf8_lossy(&quota.prefix).into_owned(),
                     keys: used.keys,

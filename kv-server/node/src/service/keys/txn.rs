@@ -21,8 +21,9 @@ use rpc_core::runtime::Instant;
 use self::answer::{Answering, Outcome};
 pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
+use super::limits::Space;
 use super::prepare::{ANY_LEVEL, Proposed};
-use super::results;
+use super::{KeysState, results};
 use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::levels::{LEVEL_HUGE, LEVEL_TXN};
 use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
@@ -61,41 +62,8 @@ impl Service {
     ) -> Result<Settled, Error> {
         let admitted = self.admit(origin, Operation::ReadTxn(txn)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            let mut consistency = Consistency::Linearizable;
-            if txn.is_serializable() || plant::TXN_READ_UNCONFIRMED.is_planted() && !txn.compare.is_empty() {
-                // A node that has no state yet would answer that there are no keys.
-                running.cluster()?;
-                consistency = Consistency::Stale;
-            }
-            if let Some(key) = get::key_of(txn) {
-                if let Some(performed) = get::answer(running, key, consistency, deadline).await? {
-                    return Ok(Ok(performed));
-                }
-            } else if consistency == Consistency::Linearizable {
-                running.catch_up(deadline).await?;
-            }
-            // Boxed so that a get is small.
-            Box::pin(self.read_applied(running, txn, reader, deadline)).await
-        };
+        let work = self.keys.read_txn(running, txn, reader, deadline);
         admitted.serve_as(work, summary_of_read).await
-    }
-
-    /// Answers a transaction that only reads from the state that this node has applied.
-    async fn read_applied(
-        &self,
-        running: &Running,
-        txn: &Txn,
-        reader: &Reader,
-        deadline: Instant,
-    ) -> Result<Settled, Error> {
-        // A new copy that begins after this ends the pin of the reading.
-        running.follow.check_readable()?;
-        let reading = Reading::begin(&running.node, &self.keys.readings, txn);
-        let revision = reading.newest();
-        let outcome = Outcome { seen: revision, revision, path: None };
-        let branch = Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
-        Ok(branch.map(|branch| Performed { revision, branch }))
     }
 
     /// Reads the next page of a list into `reservation`. The request was authorized with its first page.
@@ -108,7 +76,8 @@ impl Service {
     ) -> Result<Listing, TxnError> {
         // An answer that has begun is not refused. If its turn does not come in time, it goes on without one.
         let deadline = answer_by(self.runtime.now(), origin.deadline());
-        let turn = self.take_turn(origin, login, Load::Range, deadline).await;
+        let running = self.running.wait().await;
+        let turn = self.admission.take_turn(running, origin, login, Load::Range, deadline).await;
         let page = rest.pages.read(reservation).await?;
         if let Ok(Some(mut turn)) = turn {
             turn.weigh(page.loaded_size());
@@ -116,26 +85,12 @@ impl Service {
         Ok(page)
     }
 
-    /// Returns whether the cluster's format has such transactions that write.
-    pub(crate) fn writes_txns(&self) -> bool {
-        self.running.get().is_some_and(|running| running.node.level() >= LEVEL_TXN)
-    }
-
-    /// Keeps the revisions for the answer to a transaction that writes, unless it is a put whose record says everything. The result
-    /// serves all attempts, because the first one may be the one that is applied.
-    pub(crate) fn pin_for_txn(&self, txn: &Txn) -> Option<Reading> {
-        if txn.compare.is_empty() && matches!(&txn.success[..], [Op::Put(put)] if !put.previous) {
-            return None;
-        }
-        Some(Reading::begin(&self.running.get()?.node, &self.keys.readings, txn))
-    }
-
     /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
     pub(crate) async fn check_txn(&self, origin: Origin<'_>, txn: &Txn) -> Result<(), Error> {
         self.admit(origin, Operation::WriteTxn(txn)).await.map(drop)
     }
 
-    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`Service::pin_for_txn`].
+    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`KeysState::pin_for_txn`].
     pub(crate) async fn write_txn(
         &self,
         origin: Origin<'_>,
@@ -150,22 +105,85 @@ impl Service {
         let login = admitted.access.login.clone();
         let work = async {
             let level = if txn.size() > VALUE_SIZE_MAX { LEVEL_HUGE } else { ANY_LEVEL };
-            let reservation = self.space(running).prepare(id, level, Proposed::Etcd(txn), deadline).await?;
-            let record = self.propose_txn(running, id, txn, &login, deadline).await;
+            let space = self.space(running);
+            let reservation = space.prepare(id, level, Proposed::Etcd(txn), deadline).await?;
+            let record = self.keys.propose_txn(&space, id, txn, &login, deadline).await;
             reservation.complete(&record);
             settled(running, &record?, txn, reading, reader, deadline).await
         };
         admitted.serve_as(work, summary_of_write).await
     }
+}
 
-    async fn propose_txn(
+impl Running {
+    /// Returns whether the cluster's format has such transactions that write.
+    pub(crate) fn writes_txns(&self) -> bool {
+        self.node.level() >= LEVEL_TXN
+    }
+}
+
+impl KeysState {
+    /// Answers a transaction that only reads, with the consistency that it asks for.
+    async fn read_txn(
         &self,
         running: &Running,
+        txn: &Txn,
+        reader: &Reader,
+        deadline: Instant,
+    ) -> Result<Settled, Error> {
+        let mut consistency = Consistency::Linearizable;
+        if txn.is_serializable() || plant::TXN_READ_UNCONFIRMED.is_planted() && !txn.compare.is_empty() {
+            // A node that has no state yet would answer that there are no keys.
+            running.cluster()?;
+            consistency = Consistency::Stale;
+        }
+        if let Some(key) = get::key_of(txn) {
+            if let Some(performed) = get::answer(running, key, consistency, deadline).await? {
+                return Ok(Ok(performed));
+            }
+        } else if consistency == Consistency::Linearizable {
+            running.catch_up(deadline).await?;
+        }
+        // Boxed so that a get is small.
+        Box::pin(self.read_applied(running, txn, reader, deadline)).await
+    }
+
+    /// Answers a transaction that only reads from the state that this node has applied.
+    async fn read_applied(
+        &self,
+        running: &Running,
+        txn: &Txn,
+        reader: &Reader,
+        deadline: Instant,
+    ) -> Result<Settled, Error> {
+        // A new copy that begins after this ends the pin of the reading.
+        running.follow.check_readable()?;
+        let reading = Reading::begin(&running.node, &self.readings, txn);
+        let revision = reading.newest();
+        let outcome = Outcome { seen: revision, revision, path: None };
+        let branch = Answering::new(running, reading, reader.clone(), outcome, deadline).branch(txn).await;
+        Ok(branch.map(|branch| Performed { revision, branch }))
+    }
+
+    /// Keeps the revisions for the answer to a transaction that writes, unless it is a put whose record says everything. The result
+    /// serves all attempts, because the first one may be the one that is applied.
+    pub(crate) fn pin_for_txn(&self, running: &Running, txn: &Txn) -> Option<Reading> {
+        if txn.compare.is_empty() && matches!(&txn.success[..], [Op::Put(put)] if !put.previous) {
+            return None;
+        }
+        Some(Reading::begin(&running.node, &self.readings, txn))
+    }
+
+    /// Proposes a transaction that writes, and returns its record.
+    async fn propose_txn(
+        &self,
+        space: &Space<'_>,
         id: WriteId,
         txn: &Txn,
         login: &Login,
         deadline: Instant,
     ) -> Result<Record, Error> {
+        let Space { running, runtime, .. } = *space;
         let head = sender::head(login);
         let command = if has_costly_comparison(txn) {
             // Boxed so that the frequent requests are small.
@@ -173,8 +191,8 @@ impl Service {
         } else {
             encoding::encode(&head, txn)
         };
-        while removes_plain(running, txn) && self.runtime.now() + 2 * MOVE_PAUSE < deadline {
-            self.runtime.sleep(MOVE_PAUSE).await;
+        while removes_plain(running, txn) && runtime.now() + 2 * MOVE_PAUSE < deadline {
+            runtime.sleep(MOVE_PAUSE).await;
         }
         let outcome = running.node.write(id.session, id.sequence, id.floor, command, deadline).await;
         Ok(proposal::settled(outcome, &running.node)?)
@@ -182,7 +200,7 @@ impl Service {
 
     /// Returns a transaction with the present results of its costly comparisons.
     async fn checked(&self, running: &Running, mut txn: Txn) -> Txn {
-        let mut reading = Reading::begin(&running.node, &self.keys.readings, &Txn::default());
+        let mut reading = Reading::begin(&running.node, &self.readings, &Txn::default());
         let mut costly = Vec::new();
         collect_costly(&mut txn, &mut costly);
         // A lost revision costs only the result. The transaction is correct without it.

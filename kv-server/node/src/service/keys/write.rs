@@ -64,7 +64,8 @@ impl Service {
         let admitted = self.admit(origin, Operation::Write(&op)).await?;
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let (login, put) = (admitted.access.login.clone(), access::put_key(&op));
+        let login = admitted.access.login.clone();
+        let put = access::put_key(&op);
         let owned = self.keys.owners.check_request(&admitted, id.session).await;
         let work = async {
             owned?;
@@ -147,7 +148,8 @@ pub(crate) async fn close_session(
         closing.fetch_sub(1, Ordering::Relaxed);
         return Ok(());
     }
-    let (node, deadline) = (running.node.clone(), runtime.now() + CLOSE_TIME_MAX);
+    let node = running.node.clone();
+    let deadline = runtime.now() + CLOSE_TIME_MAX;
     runtime.spawn("session close", async move {
         let outcome = node.close_session(request.session, deadline).await;
         tracing::debug!(session = request.session, ?outcome, "session closed");

@@ -17,6 +17,7 @@ use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
+use super::LeasesState;
 use crate::machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{KvMachine, lease, sender};
 use crate::plant;
@@ -46,13 +47,17 @@ impl Service {
                 running.check_lineage(cluster)?;
             }
             running.require_versions(&self.runtime, deadline).await?;
-            self.renew_admitted(running, &login, leases, deadline).await
+            self.leases.renew(&self.runtime, running, &login, leases, deadline).await
         };
         admitted.serve(work).await
     }
+}
 
-    async fn renew_admitted(
+impl LeasesState {
+    /// Proposes renewals, and returns the time to live of each lease that still exists.
+    async fn renew(
         &self,
+        runtime: &Runtime,
         running: &Running,
         login: &Login,
         leases: &[u64],
@@ -64,13 +69,13 @@ impl Service {
                 .look(|rows, _| times_to_live(rows, leases, &vec![true; leases.len()]))
                 .map_err(Error::disk);
         }
-        let answer = self.leases.renewals.add(&self.runtime, node, proposal::known(login, node), leases);
+        let answer = self.renewals.add(runtime, node, proposal::known(login, node), leases);
         // An id that clients choose may have been granted again with another time to live, which a follower may not
         // know yet. It catches up while the entry is committed. That is not worth it for the ids that the store gives.
         if running.other_leader().is_some() && leases.iter().any(|id| !lease::GIVEN.contains(id)) {
             Box::pin(access::catch_up(node, deadline)).await?;
         }
-        let answer = self.runtime.timeout_at(deadline, answer).await;
+        let answer = runtime.timeout_at(deadline, answer).await;
         let exist = answer.ok().and_then(Result::ok).ok_or(KvError::Unknown)??;
 
         let read = || node.look(|rows, _| times_to_live(rows, leases, &exist)).map_err(Error::disk);

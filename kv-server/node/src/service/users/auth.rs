@@ -6,18 +6,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
-    KeyRange, KvAuth, KvError, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
+    KeyRange, KvAuth, KvError, Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
 use kv_port::Error;
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
 use rpc_core::rpc::Ctx;
-use rpc_core::runtime::Instant;
+use rpc_core::runtime::{Instant, Runtime};
 
-use super::passwords;
 use super::passwords::Checked;
 use super::tokens::{Signer, TokenTtl};
+use super::{Logins, UsersState, passwords};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::follow;
 use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
@@ -26,6 +26,7 @@ use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
 use crate::service::admit::requests;
+use crate::service::keys::limits::Space;
 use crate::service::keys::prepare::Proposed;
 use crate::service::{Running, Service};
 
@@ -71,11 +72,7 @@ impl Service {
         let owned = self.keys.owners.check_request(&admitted, id.session).await;
         let work = async {
             owned?;
-            let level = if matches!(change, AuthChange::SetKey { .. }) { LEVEL_KEYS } else { LEVEL_USERS };
-            self.space(running).prepare(id, level, Proposed::NoKeys, deadline).await?;
-            let attempt = proposal::Attempt::new(id, &without_password(&change))?;
-            let command = TransactionCommand::Auth(self.command(running, change, deadline).await?);
-            changed(&proposal::commit(&running.node, attempt, command, &sender, deadline).await?)
+            change_auth(self.space(running), &self.users, id, change, &sender, deadline).await
         };
         admitted.serve_as(work, requests::changed).await
     }
@@ -91,21 +88,97 @@ impl Service {
         drop(admitted.permit.take());
         let address = origin.client_address().ip();
         let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(self.log_in(running, credentials, address, deadline)).await
+        admitted.serve(self.logins().log_in(running, credentials, address, deadline)).await
+    }
+}
+
+/// Commits a change of users or roles.
+async fn change_auth(
+    space: Space<'_>,
+    users: &UsersState,
+    id: WriteId,
+    change: AuthChange,
+    sender: &Login,
+    deadline: Instant,
+) -> Result<AuthChanged, Error> {
+    let running = space.running;
+    let level = if matches!(change, AuthChange::SetKey { .. }) { LEVEL_KEYS } else { LEVEL_USERS };
+    space.prepare(id, level, Proposed::NoKeys, deadline).await?;
+    let attempt = proposal::Attempt::new(id, &without_password(&change))?;
+    let command = TransactionCommand::Auth(users.command(space.runtime, running, change, deadline).await?);
+    changed(&proposal::commit(&running.node, attempt, command, sender, deadline).await?)
+}
+
+impl Logins<'_> {
+    /// Returns a token for a user whose password is right.
+    pub(crate) async fn log_in(
+        &self,
+        running: &Running,
+        credentials: Credentials,
+        address: IpAddr,
+        deadline: Instant,
+    ) -> Result<AuthToken, Error> {
+        // No user has such a name or password, and they must not stay in memory.
+        if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
+            return Err(AuthError::Failed.into());
+        }
+        let read_by = deadline.min(self.runtime.now() + READ_TIME_MAX);
+        // Operators need a snapshot and the status most when there is no quorum. A token for an outdated password gives
+        // nothing else, because every node that has the new one refuses it.
+        let is_alone = !running.node.hears_leader() && running.requires_users();
+        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
+        let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
+        let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
+        let stored = user.as_ref().and_then(|user| user.password.as_ref());
+        let checked =
+            self.users.passwords.check(self.runtime, &credentials, address, stored, deadline).await?;
+        let Credentials { name, password } = credentials;
+        // Of many logins at once, only those that have computed the hash replace it.
+        let needs_rehash = checked == Checked::Right
+            && !is_alone
+            && running.node.look(|rows, _| follow::standby(rows).is_none())
+            && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
+        let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
+        let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
+        let token = signer.token(&name, user.since, self.users.token_ttl().end_s(self.runtime.wall_ms()));
+        if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
+            // A later login tries again.
+            tracing::debug!(%error, "the imported hash of a password was not replaced");
+        }
+        Ok(AuthToken { token })
     }
 
+    /// Replaces the imported hash of a password that was right for a user at [`User::since`].
+    async fn rehash(
+        &self,
+        running: &Running,
+        name: String,
+        since: u64,
+        password: String,
+        deadline: Instant,
+    ) -> Result<(), KvError> {
+        running.require_level(self.runtime, LEVEL_LOGINS, deadline).await?;
+        let password = self.users.passwords.store(self.runtime, password, deadline).await?;
+        let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
+        let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
+    }
+}
+
+impl UsersState {
     /// Converts a change from the protocol's type to that of the log, which has hashes instead of passwords.
     async fn command(
         &self,
+        runtime: &Runtime,
         running: &Running,
         change: AuthChange,
         deadline: Instant,
     ) -> Result<AuthCommand, KvError> {
-        let store = |password| self.users.passwords.store(&self.runtime, password, deadline);
+        let store = |password| self.passwords.store(runtime, password, deadline);
         Ok(match change {
             AuthChange::Enable => {
                 let mut secret = vec![0; SECRET_SIZE];
-                self.runtime.fill_random(&mut secret);
+                runtime.fill_random(&mut secret);
                 AuthCommand::Enable(secret.into())
             }
             AuthChange::Disable => AuthCommand::Disable,
@@ -134,74 +207,16 @@ impl Service {
         })
     }
 
-    /// Returns a token for a user whose password is right.
-    pub(crate) async fn log_in(
-        &self,
-        running: &Running,
-        credentials: Credentials,
-        address: IpAddr,
-        deadline: Instant,
-    ) -> Result<AuthToken, Error> {
-        // No user has such a name or password, and they must not stay in memory.
-        if credentials.name.len() > NAME_SIZE_MAX || credentials.password.len() > PASSWORD_SIZE_MAX {
-            return Err(AuthError::Failed.into());
-        }
-        let read_by = deadline.min(self.runtime.now() + READ_TIME_MAX);
-        // Operators need a snapshot and the status most when there is no quorum. A token for an outdated password gives
-        // nothing else, because every node that has the new one refuses it.
-        let is_alone = !running.node.hears_leader() && self.requires_users();
-        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
-        let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
-        let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
-        let stored = user.as_ref().and_then(|user| user.password.as_ref());
-        let checked =
-            self.users.passwords.check(&self.runtime, &credentials, address, stored, deadline).await?;
-        let Credentials { name, password } = credentials;
-        // Of many logins at once, only those that have computed the hash replace it.
-        let needs_rehash = checked == Checked::Right
-            && !is_alone
-            && running.node.look(|rows, _| follow::standby(rows).is_none())
-            && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
-        let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
-        let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
-        let token = signer.token(&name, user.since, self.token_ttl().end_s(self.runtime.wall_ms()));
-        if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
-            // A later login tries again.
-            tracing::debug!(%error, "the imported hash of a password was not replaced");
-        }
-        Ok(AuthToken { token })
-    }
-
-    /// Replaces the imported hash of a password that was right for a user at [`User::since`].
-    async fn rehash(
-        &self,
-        running: &Running,
-        name: String,
-        since: u64,
-        password: String,
-        deadline: Instant,
-    ) -> Result<(), KvError> {
-        running.require_level(&self.runtime, LEVEL_LOGINS, deadline).await?;
-        let password = self.users.passwords.store(&self.runtime, password, deadline).await?;
-        let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
-        let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
-        proposal::settled(running.node.submit(command, deadline).await, &running.node).map(drop)
-    }
-
-    /// Returns whether requests need a user, as far as this node knows.
-    pub(crate) fn requires_users(&self) -> bool {
-        self.running.get().is_some_and(|running| running.node.look(|rows, _| auth::is_on(rows)))
-    }
-
     pub(crate) fn token_ttl(&self) -> TokenTtl {
-        self.users.token_ttl.get().copied().unwrap_or_default()
+        self.token_ttl.get().copied().unwrap_or_default()
     }
+}
 
+impl Running {
     /// Returns the signer of tokens, or `None` while authentication is off.
     pub(crate) fn signer(&self) -> Option<Signer> {
-        let running = self.running.get()?;
-        let settings = running.node.look(|rows, _| auth::settings(rows)).ok()?;
-        Signer::new(&settings, running.cluster().ok()?)
+        let settings = self.node.look(|rows, _| auth::settings(rows)).ok()?;
+        Signer::new(&settings, self.cluster().ok()?)
     }
 }
 

@@ -8,11 +8,12 @@ use kv_client_requests::Token;
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
 
+use super::Logins;
 use super::tokens::{self, Claim, Signer, TokenTtl};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, token_ends};
+use crate::service::Running;
 use crate::service::admit::access;
-use crate::service::{Running, Service};
 
 /// Meaning of a token in one state.
 enum Meaning {
@@ -26,7 +27,12 @@ enum Meaning {
     },
 }
 
-impl Service {
+impl Logins<'_> {
+    /// Returns the signer of tokens, or `None` while authentication is off.
+    fn signer(&self) -> Option<Signer> {
+        self.running.get()?.signer()
+    }
+
     /// Returns the client of a request with this token, which is empty if the request has none. The token counts as
     /// used.
     ///
@@ -45,7 +51,7 @@ impl Service {
         self.identify_locally(running, token)
     }
 
-    /// As [`Service::identify`], without waiting. Returns `None` if the node must catch up to tell: it may not know the
+    /// As [`Logins::identify`], without waiting. Returns `None` if the node must catch up to tell: it may not know the
     /// token yet, or that authentication was turned on or off.
     pub(crate) fn known_login(&self, token: &str) -> Option<Login> {
         let running = self.running.get()?;
@@ -66,7 +72,7 @@ impl Service {
         proof.map_or_else(|| token.to_string(), |proof| format!("{token}.{proof}"))
     }
 
-    /// Returns the token in the output of [`Service::write_name`].
+    /// Returns the token in the output of [`Logins::write_name`].
     ///
     /// # Errors
     /// [`Error::NoToken`] if it is none, and [`Error::Auth`] if the write belongs to another user.
@@ -92,7 +98,7 @@ impl Service {
         access::catch_up(&running.node, self.runtime.now() + CATCH_UP_TIME_MAX).await
     }
 
-    /// As [`Service::catch_up`], but fails at once if the node has no leader, and soon if it loses it.
+    /// As [`Logins::catch_up`], but fails at once if the node has no leader, and soon if it loses it.
     pub(crate) async fn catch_up_if_led(&self) -> Result<(), Error> {
         let node = &self.running.wait().await.node;
         if node.level() == 0 {
@@ -110,12 +116,12 @@ impl Service {
         self.identify_locally(self.running.get().ok_or(KvError::NoQuorum)?, token).map(drop)
     }
 
-    /// As [`Service::identify`], in the state that this node has applied.
+    /// As [`Logins::identify`], in the state that this node has applied.
     fn identify_locally(&self, running: &Running, token: &str) -> Result<Login, Error> {
         // Before the look, which holds a lock.
         let cluster = running.node.cluster();
         let wall_ms = self.runtime.wall_ms();
-        let ttl = self.token_ttl();
+        let ttl = self.users.token_ttl();
         let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, ttl, wall_ms));
         match meaning.map_err(Error::disk)? {
             Meaning::NotNeeded => Ok(Caller::Anyone.into()),
@@ -123,7 +129,7 @@ impl Service {
             Meaning::Invalid => Err(AuthError::InvalidToken.into()),
             Meaning::Valid { claim, is_due } => {
                 if is_due {
-                    self.users.extensions.add(&self.runtime, &running.node, claim.id.clone(), ttl);
+                    self.users.extensions.add(self.runtime, &running.node, claim.id.clone(), ttl);
                 }
                 Ok(Login { since: Some(claim.since), ..Caller::User(claim.id.user).into() })
             }
@@ -146,7 +152,7 @@ impl Service {
         let running = self.running.wait().await;
         loop {
             // Created before the check, so that no later change is missed.
-            let changed = self.admission.auth_changed.notified();
+            let changed = self.auth_changed.notified();
             if let Err(error) = self.check_login(login) {
                 return error;
             }

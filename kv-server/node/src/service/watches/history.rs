@@ -9,9 +9,11 @@ use kv_port::Error;
 use raft_node::machine::VersionsRead;
 use rpc_core::rpc::Ctx;
 
+use super::Watches;
 use super::subscriptions::Changed;
 use super::watch::{Found, IfLarge};
 use crate::service::Service;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests;
@@ -19,27 +21,8 @@ use crate::service::keys::read::{self, writer};
 
 impl KvAudit for Service {
     async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
-        let mut admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
-        // As a watch, this mostly waits.
-        drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let AuditRequest { keys, after, wait_ms } = request;
-        let poll = self.long_poll(
-            (&ctx).into(),
-            &admitted,
-            &ChangesRequest { keys, after, wait_ms, previous: false },
-        );
-        let work = async move {
-            running.require_versions(&self.runtime, deadline).await?;
-            read::reach(running, after, deadline).await?;
-            let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
-            Ok::<_, Error>(AuditReply {
-                changes,
-                revision: next.revision_before(),
-                cluster: running.cluster()?,
-            })
-        };
-        admitted.serve(work).await
+        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
+        self.watches(admitted.running).serve_audit((&ctx).into(), admitted, request).await
     }
 
     async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
@@ -56,8 +39,36 @@ impl Service {
     ) -> Result<HistoryReply, Error> {
         let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(self, running, request.clone(), deadline);
+        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
         admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
+    }
+}
+
+impl Watches<'_> {
+    /// Returns the next changes with their writers, or waits for one.
+    pub(crate) async fn serve_audit(
+        self,
+        origin: Origin<'_>,
+        mut admitted: Admitted<'_>,
+        request: AuditRequest,
+    ) -> Result<AuditReply, KvError> {
+        // As a watch, this mostly waits.
+        drop(admitted.permit.take());
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let AuditRequest { keys, after, wait_ms } = request;
+        let poll =
+            self.long_poll(origin, &admitted, &ChangesRequest { keys, after, wait_ms, previous: false });
+        let work = async move {
+            running.require_versions(self.runtime, deadline).await?;
+            read::reach(running, after, deadline).await?;
+            let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
+            Ok::<_, Error>(AuditReply {
+                changes,
+                revision: next.revision_before(),
+                cluster: running.cluster()?,
+            })
+        };
+        admitted.serve(work).await
     }
 }
 

@@ -21,8 +21,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::subscriptions::Subscriber;
 use super::watch_budget::{Slots, WatchBudget};
+use super::{Watches, WatchesState};
 use crate::machine::levels::LEVEL_VERSIONS;
 use crate::service::admit::admission::Client;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
@@ -93,41 +95,55 @@ struct Call {
 }
 
 impl Service {
-    /// Returns the number of ranges in all wait sets.
-    pub(crate) fn awaited_count(&self) -> u64 {
-        self.watches.wait_sets.range_count.load(Ordering::Relaxed)
-    }
-
     /// Changes a set, or waits for it.
     pub(crate) async fn serve_wait(
         &self,
         ctx: Ctx,
         request: WaitRequest,
     ) -> Result<Option<WaitReply>, KvError> {
-        let mut admitted = self.admit(&ctx, Operation::Wait(&request)).await?;
+        let admitted = self.admit(&ctx, Operation::Wait(&request)).await?;
+        self.watches(admitted.running).serve_wait(&ctx, admitted, request).await
+    }
+}
+
+impl WatchesState {
+    /// Returns the number of ranges in all wait sets.
+    pub(crate) fn awaited_count(&self) -> u64 {
+        self.wait_sets.range_count.load(Ordering::Relaxed)
+    }
+}
+
+impl Watches<'_> {
+    /// Changes a set, or waits for it.
+    pub(crate) async fn serve_wait(
+        self,
+        ctx: &Ctx,
+        mut admitted: Admitted<'_>,
+        request: WaitRequest,
+    ) -> Result<Option<WaitReply>, KvError> {
         // A set has only a few calls, and the sets have their own limit.
         drop(admitted.permit.take());
         let name = SetName { id: request.set, address: ctx.address, login: admitted.access.login.clone() };
-        let work = self.call_set(&ctx, admitted.running, name, request, admitted.deadline);
+        let work = self.call_set(ctx, name, request, admitted.deadline);
         admitted.serve(work).await
     }
 
     async fn call_set(
         &self,
         ctx: &Ctx,
-        running: &Running,
         name: SetName,
         request: WaitRequest,
         deadline: Instant,
     ) -> Result<Option<WaitReply>, KvError> {
+        let running = self.running;
         if let Some(revision) = request.added.iter().map(|range| range.after.revision).max() {
             // A range whose revision is not reached is ready, and its long poll gives the reason.
             let _ = reach(running, At { cluster: None, revision }, deadline).await;
         }
-        let known = self.watches.wait_sets.handles().get(&name).map(|set| set.calls.clone());
+        let known = self.state.wait_sets.handles().get(&name).map(|set| set.calls.clone());
         let calls = match known {
             Some(calls) => calls,
-            None if request.version == 0 => self.open_set(ctx, running, name)?,
+            None if request.version == 0 => self.open_set(ctx, name)?,
             None => return Ok(None),
         };
 
@@ -140,7 +156,7 @@ impl Service {
             biased;
             reply = self.runtime.timeout_at(ctx.deadline, replied) => reply.map_err(|_| KvError::Deadline)?,
             _ = self.draining.wait() => return Err(KvError::Draining),
-            () = self.hub(running).leaderless.notified() => return Err(KvError::NoQuorum),
+            () = self.hub().leaderless.notified() => return Err(KvError::NoQuorum),
         };
 
         running.follow.check_readable()?;
@@ -151,23 +167,24 @@ impl Service {
         reply.ok().transpose()
     }
 
-    fn open_set(&self, ctx: &Ctx, running: &Running, name: SetName) -> Result<mpsc::Sender<Call>, KvError> {
-        let client = self.client(ctx.into(), &name.login);
+    fn open_set(&self, ctx: &Ctx, name: SetName) -> Result<mpsc::Sender<Call>, KvError> {
+        let running = self.running;
+        let client = running.client(ctx.into(), &name.login);
         let owner = Sender::new(Some(&name.login), Origin::Call(ctx).client_address());
         let (sender, calls) = mpsc::channel(CALLS_MAX);
         let set = WaitSet {
             running: running.clone(),
-            sets: Arc::clone(&self.watches.wait_sets),
+            sets: Arc::clone(&self.state.wait_sets),
             cluster: running.lineage()?,
             version: 0,
             client,
             slot_count: Arc::default(),
-            subscriber: Subscriber::new(Arc::clone(self.hub(running)), client, owner, name.login.clone()),
+            subscriber: Subscriber::new(Arc::clone(self.hub()), client, owner, name.login.clone()),
             ranges: BTreeMap::new(),
             ready: BTreeSet::new(),
         };
 
-        let sets = Arc::clone(&self.watches.wait_sets);
+        let sets = Arc::clone(&self.state.wait_sets);
         let handle = SetHandle { calls: sender.clone(), owner, slot_count: Arc::clone(&set.slot_count) };
         sets.handles().insert(name.clone(), handle);
         let runtime = self.workers.runtime().clone();

@@ -14,13 +14,15 @@ use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 
 pub(crate) use self::poll::{Found, IfLarge, LongPoll};
+use super::Watches;
 use super::subscriptions::{Changed, Hub, Subscriber};
+use crate::service::Service;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::turns::AnswerSize;
 use crate::service::keys::read::reach;
-use crate::service::{Admitted, Running, Service};
 
 /// Changes from before format level 1, which are in no history. `compat` implements this for [`LongPoll`].
 pub(crate) trait PlainChanges {
@@ -38,55 +40,67 @@ impl Service {
         ctx: Ctx,
         request: PartRequest,
     ) -> Result<PartReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
+        self.watches(admitted.running).serve_part((&ctx).into(), admitted, request).await
+    }
+}
+
+impl<'a> Watches<'a> {
+    /// Returns the next changes without waiting, from an offset within a revision.
+    pub(crate) async fn serve_part(
+        self,
+        origin: Origin<'_>,
+        admitted: Admitted<'_>,
+        request: PartRequest,
+    ) -> Result<PartReply, KvError> {
         let PartRequest { keys, after, offset, previous } = request;
-        let admitted = self.admit(&ctx, Operation::Changes(&keys)).await?;
         let request = ChangesRequest { keys, after, wait_ms: 0, previous };
-        let mut poll = self.long_poll((&ctx).into(), &admitted, &request);
+        let mut poll = self.long_poll(origin, &admitted, &request);
         poll.from.offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let work = async move {
             // Another node has answered with the first part, and this one may not have the revision yet.
             let revision = after.revision.saturating_add(u64::from(offset > 0));
             let Found { changes, next } = poll.changes(At { revision, ..after }, IfLarge::Divide).await?;
             let (revision, offset) = (next.revision_before(), next.offset as u64);
-            Ok::<_, Error>(PartReply { changes, revision, offset, cluster: poll.running.lineage()? })
+            Ok::<_, Error>(PartReply { changes, revision, offset, cluster: poll.watches.running.lineage()? })
         };
         admitted.serve(work).await
     }
 
     /// Returns the changes after a revision, or waits for one.
     pub(crate) async fn serve_changes(
-        &self,
+        self,
         origin: Origin<'_>,
         mut admitted: Admitted<'_>,
         request: ChangesRequest,
     ) -> Result<ChangesReply, Error> {
         // A watch mostly waits, and their number has its own limit.
         drop(admitted.permit.take());
-        let (mut poll, after) = (self.long_poll(origin, &admitted, &request), request.after);
+        let mut poll = self.long_poll(origin, &admitted, &request);
+        let after = request.after;
         drop(request);
         let work = async move {
             let Found { changes, next } = poll.changes(after, IfLarge::Refuse).await?;
             Ok::<_, Error>(ChangesReply {
                 changes,
                 revision: next.revision_before(),
-                cluster: poll.running.lineage()?,
+                cluster: poll.watches.running.lineage()?,
             })
         };
         admitted.serve(work).await
     }
 
-    pub(crate) fn long_poll<'a>(
-        &'a self,
+    pub(crate) fn long_poll(
+        self,
         origin: Origin<'_>,
-        admitted: &Admitted<'a>,
+        admitted: &Admitted<'_>,
         request: &ChangesRequest,
     ) -> LongPoll<'a> {
         let KeyRange { from, to } = &request.keys;
         let wait = Duration::from_millis(request.wait_ms.into());
         LongPoll {
-            service: self,
-            running: admitted.running,
-            client: self.client(origin, &admitted.access.login),
+            watches: self,
+            client: self.running.client(origin, &admitted.access.login),
             sender: admitted.arrival.sender,
             // The keys of the request keep the memory of the whole received datagram.
             keys: KeyRange {
@@ -101,17 +115,17 @@ impl Service {
     }
 
     /// Returns a stream without watches for a client of the port.
-    pub(crate) fn subscriber(&self, running: &Running, context: &RequestContext) -> Subscriber {
+    pub(crate) fn subscriber(self, context: &RequestContext) -> Subscriber {
         let origin = Origin::Port { context, deadline: self.runtime.now() };
-        let client = self.client(origin, &context.login);
+        let client = self.running.client(origin, &context.login);
         let sender = Sender::new(Some(&context.login), origin.client_address());
-        Subscriber::new(Arc::clone(self.hub(running)), client, sender, context.login.clone())
+        Subscriber::new(Arc::clone(self.hub()), client, sender, context.login.clone())
     }
 
-    pub(super) fn hub(&self, running: &Running) -> &Arc<Hub> {
-        self.watches.hub.get_or_init(|| {
+    pub(super) fn hub(self) -> &'a Arc<Hub> {
+        self.state.hub.get_or_init(|| {
             Arc::new(Hub::new(
-                running.node.clone(),
+                self.running.node.clone(),
                 self.workers.runtime().clone(),
                 Arc::clone(&self.admission.queues),
             ))
@@ -122,15 +136,16 @@ impl Service {
 impl LongPoll<'_> {
     /// Returns the next changes with their values, once the node has applied `needed`.
     async fn changes(&mut self, needed: At, if_large: IfLarge) -> Result<Found<Change>, Error> {
-        let Self { service, running, deadline, .. } = *self;
+        let Watches { running, runtime, admission, .. } = self.watches;
+        let deadline = self.deadline;
         if self.previous {
             // Only the history has the states before the changes.
-            running.require_versions(&service.runtime, deadline).await?;
+            running.require_versions(runtime, deadline).await?;
         }
         reach(running, needed, deadline).await?;
         if self.is_plain_after(self.from.revision_before()) {
             // Boxed because it is large, and few requests need it.
-            let found = Box::pin(service.admission.turns.serve(deadline, || self.plain_changes())).await?;
+            let found = Box::pin(admission.turns.serve(deadline, || self.plain_changes())).await?;
             if !found.changes.is_empty() || self.is_plain_after(found.next.revision_before()) {
                 return Ok(found);
             }

@@ -13,13 +13,12 @@ use rpc_core::runtime::{Instant, Runtime};
 use crate::service::admit::admission::Client;
 use crate::service::admit::labels::Sender;
 use crate::service::aside;
+use crate::service::watches::Watches;
 use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
-use crate::service::{Running, Service};
 
 /// Call that waits for changes.
 pub(crate) struct LongPoll<'a> {
-    pub(crate) service: &'a Service,
-    pub(crate) running: &'a Running,
+    pub(crate) watches: Watches<'a>,
     pub(super) client: Client,
     pub(super) sender: Sender,
     pub(crate) keys: KeyRange,
@@ -61,7 +60,7 @@ impl LongPoll<'_> {
         if_large: IfLarge,
         read: Read<T>,
     ) -> Result<Found<T>, Error> {
-        let Self { service, running, .. } = *self;
+        let Watches { running, runtime, workers, admission, .. } = self.watches;
         let Planned { pages, next } = self.plan().await?;
         let Some((source, pages)) = pages else {
             running.follow.check_readable()?;
@@ -75,27 +74,25 @@ impl LongPoll<'_> {
             return Err(KvError::Compacted { after: next.revision }.into());
         }
         let size = pages.iter().map(|page| page.size).sum();
-        if !service.admission.turns.begin(size) {
-            service.admission.turns.wait(size, self.deadline).await?;
+        if !admission.turns.begin(size) {
+            admission.turns.wait(size, self.deadline).await?;
         }
-        let loaded =
-            service.runtime.timeout_at(self.deadline, aside(&service.workers, load(source, pages, read)));
+        let loaded = runtime.timeout_at(self.deadline, aside(workers, load(source, pages, read)));
         Ok(Found { changes: loaded.await.map_err(|_| KvError::Deadline)??, next })
     }
 
     async fn plan(&self) -> Result<Planned, Error> {
-        let Self { service, running, .. } = *self;
+        let Watches { state, runtime, workers, draining, .. } = self.watches;
         let bounds_size = self.keys.from.len() + self.keys.to.as_ref().map_or(0, |to| to.len());
-        let _slot =
-            service.watches.long_polls.take(self.client, 1, POLL_MEMORY + 3 * bounds_size).ok_or(FULL)?;
-        let hub = service.hub(running);
+        let _slot = state.long_polls.take(self.client, 1, POLL_MEMORY + 3 * bounds_size).ok_or(FULL)?;
+        let hub = self.watches.hub();
         let mut subscriber = Subscriber::of_call(Arc::clone(hub), self.client, self.sender);
         let selection = Selection { previous: self.previous, ..Selection::default() };
         subscriber.add_from(ID, &self.keys, selection, self.from)?;
         tokio::select! {
             biased;
-            planned = aside(&service.workers, wait(subscriber, service.runtime.clone(), self.end, self.deadline)) => planned,
-            _ = service.draining.wait() => Err(KvError::Draining.into()),
+            planned = aside(workers, wait(subscriber, runtime.clone(), self.end, self.deadline)) => planned,
+            _ = draining.wait() => Err(KvError::Draining.into()),
             () = hub.leaderless.notified() => Err(KvError::NoQuorum.into()),
         }
     }
