@@ -4,7 +4,7 @@
 //! Modules, each of which uses only earlier ones:
 //! - `admit`: limits, rights and the turn of a request, for all methods
 //! - `keys`, `leases`, `watches`, `users`, `cluster`: the work of the methods
-//! - `store`, `extensions`: traits whose methods belong to several modules
+//! - `methods`, `extensions`: entry points, which admit a request and dispatch it
 //!
 //! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
@@ -51,7 +51,7 @@ pub(crate) mod cluster;
 mod extensions;
 pub(crate) mod keys;
 mod leases;
-mod store;
+mod methods;
 pub(crate) mod users;
 pub(crate) mod watches;
 

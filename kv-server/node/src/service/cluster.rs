@@ -4,12 +4,11 @@ pub(crate) mod admin;
 pub(super) mod alarms;
 mod faults;
 mod follow;
-mod http;
+pub(super) mod http;
 pub(super) mod keys;
-mod learners;
-mod load;
+pub(super) mod load;
 pub(super) mod removal;
-mod roster;
+pub(super) mod roster;
 pub(crate) mod silence;
 pub(super) mod size;
 

@@ -1,18 +1,18 @@
 //! Reads, writes and transactions, and the sessions that apply each write once. They know nothing of watches or members.
 
 mod bound_leases;
-mod compaction;
+pub(super) mod compaction;
 mod growth;
-mod hash;
+pub(super) mod hash;
 pub(super) mod limits;
 pub(super) mod lock_reserve;
 pub(super) mod owners;
-mod past;
+pub(super) mod past;
 pub(super) mod prepare;
 pub(crate) mod read;
 pub(super) mod results;
-mod sessions;
-mod space;
+pub(super) mod sessions;
+pub(super) mod space;
 pub(crate) mod store_quota;
 pub(super) mod txn;
 pub(super) mod write;

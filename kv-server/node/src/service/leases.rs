@@ -1,7 +1,6 @@
-//! Grants, renewals and lists of leases. They do not decide when a lease expires: the state machine does.
+//! Renewals and lists of leases. They do not decide when a lease expires: the state machine does.
 
-mod grants;
-mod lease_keys;
+pub(super) mod lease_keys;
 pub(super) mod list;
 mod renewals;
 

@@ -1,6 +1,6 @@
 //! Users, roles, passwords and tokens: who a client is. What it may do is decided in `admit`.
 
-mod auth;
+pub(super) mod auth;
 mod extensions;
 mod guesses;
 mod logins;

@@ -30,7 +30,6 @@ use rpc_core::security::{Identity, PublicKey};
 use tokio::sync::Notify;
 
 use super::operation::{Confirmation, Operation};
-use super::origin::Origin;
 use crate::follow::start_if_due;
 use crate::machine::rights::{self, Needs};
 use crate::machine::{KvMachine, auth};
@@ -191,33 +190,6 @@ pub(crate) async fn catch_up(node: &Node<KvMachine>, deadline: Instant) -> Resul
     read.map(drop).map_err(|error| refusal::of_read(error, node))
 }
 
-impl Service {
-    /// Returns the client for which a call is made.
-    ///
-    /// # Errors
-    /// [`Error::Auth`] if the call comes with the key of a user who does not exist any more. [`KvError::Denied`] if
-    /// the UDP port is for members only.
-    pub(crate) async fn login(&self, origin: Origin<'_>, operation: &Operation<'_>) -> Result<Login, Error> {
-        let ctx = match origin {
-            Origin::Call(ctx) => ctx,
-            Origin::Port { context, .. } => return Ok(context.login.clone()),
-        };
-        // etcd's API has no such request, so a cluster that runs as etcd takes it here.
-        if !matches!(operation, Operation::Follow { .. }) {
-            self.check_sender(ctx)?;
-        } else if self.admission.is_unproven(ctx) {
-            // Boxed because it is large, and few requests need it.
-            return Box::pin(self.login_for_follow(ctx)).await;
-        }
-        let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
-        let running = self.running.wait().await;
-        readiness::check_data(&running.node)?;
-        let found = running.node.look(|rows, _| login_with_key(rows, &key));
-        let login = found.map_err(Error::disk)?;
-        login.ok_or_else(|| Error::denied("the key belongs to no user"))
-    }
-}
-
 impl Running {
     /// Returns whether requests need a user, as far as this node knows.
     pub(crate) fn requires_users(&self) -> bool {
@@ -233,13 +205,13 @@ impl Running {
 }
 
 /// Returns the client for which a program with the cluster's key makes a call.
-fn login_of(ctx: &Ctx) -> Login {
+pub(super) fn login_of(ctx: &Ctx) -> Login {
     let entry = |key: u64| ctx.meta.as_ref().and_then(|meta| meta.extra.get(&key));
     Login::of_entries(entry(CALLER), entry(LOGIN))
 }
 
 /// Returns the login of the user with this public key.
-fn login_with_key(rows: &dyn VersionsRead, key: &PublicKey) -> io::Result<Option<Login>> {
+pub(super) fn login_with_key(rows: &dyn VersionsRead, key: &PublicKey) -> io::Result<Option<Login>> {
     let Some(name) = auth::user_with_key(rows, &key.0)? else { return Ok(None) };
     let since = rights::since_of(rows, &name)?;
     Ok(Some(Login { since, ..Caller::User(name).into() }))

@@ -6,14 +6,16 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::future::BoxFuture;
-use kv_client_protocol::api::{Caller, KvError, Login};
+use kv_client_protocol::api::{AuthError, Caller, Credentials, KvError, Login};
 use kv_port::Error;
 use raft_node::spans::{OpenSpan, TraceStep};
+use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
+use rpc_core::security::Identity;
 use tracing::Instrument;
 
 use super::AdmissionState;
-use super::access::{self, Access};
+use super::access::{self, Access, login_of, login_with_key};
 use super::admission::{Applicant, Client, Load, Turn};
 use super::audit::Audited;
 use super::operation::Operation;
@@ -21,7 +23,7 @@ use super::origin::Origin;
 use super::recent::{Arrival, Ended};
 use super::requests::Answer;
 use crate::measure::{FAILURES, Method, WRITES};
-use crate::replica::refusal;
+use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service, answer_by};
 
 impl AdmissionState {
@@ -182,6 +184,58 @@ impl Service {
         // Boxed because it is large, and few requests need it.
         let access = Box::pin(access.confirm(&running.node, operation, deadline)).await?;
         Ok((running, access))
+    }
+
+    /// Returns the client for which a call is made.
+    ///
+    /// # Errors
+    /// [`Error::Auth`] if the call comes with the key of a user who does not exist any more. [`KvError::Denied`] if
+    /// the UDP port is for members only.
+    pub(crate) async fn login(&self, origin: Origin<'_>, operation: &Operation<'_>) -> Result<Login, Error> {
+        let ctx = match origin {
+            Origin::Call(ctx) => ctx,
+            Origin::Port { context, .. } => return Ok(context.login.clone()),
+        };
+        // etcd's API has no such request, so a cluster that runs as etcd takes it here.
+        if !matches!(operation, Operation::Follow { .. }) {
+            self.check_sender(ctx)?;
+        } else if self.admission.is_unproven(ctx) {
+            // Boxed because it is large, and few requests need it.
+            return Box::pin(self.login_for_follow(ctx)).await;
+        }
+        let Identity::Node(key) = ctx.identity else { return Ok(login_of(ctx)) };
+        let running = self.running.wait().await;
+        readiness::check_data(&running.node)?;
+        let found = running.node.look(|rows, _| login_with_key(rows, &key));
+        let login = found.map_err(Error::disk)?;
+        login.ok_or_else(|| Error::denied("the key belongs to no user"))
+    }
+
+    /// Returns the client of an unproven call of `follow`. Its rights are not checked yet. A client or an address that the
+    /// call only names does not count.
+    pub(crate) async fn login_for_follow(&self, ctx: &Ctx) -> Result<Login, Error> {
+        let running = self.running.wait().await;
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        running.require_data(&self.runtime, deadline).await?;
+
+        if let Some(credentials) = Credentials::of_call(ctx) {
+            let login = match self.logins().log_in(running, credentials, ctx.address.ip(), deadline).await {
+                Ok(answer) => self.logins().identify(&answer.token).await?,
+                Err(error) if error.auth() == Some(AuthError::NotEnabled) => Caller::Anyone.into(),
+                Err(error) => return Err(error),
+            };
+            if login.caller != Caller::Anyone {
+                return Ok(login);
+            }
+        }
+
+        self.admission.check_anonymous_follow(running)?;
+        Ok(Caller::Anyone.into())
+    }
+
+    /// Checks that the UDP port serves the sender of a call.
+    pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
+        self.admission.check_sender(ctx, self.cluster.http_url.get())
     }
 }
 

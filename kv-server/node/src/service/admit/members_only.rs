@@ -7,14 +7,14 @@
 //! The calls of `follow` exist only at this port, and the nodes of any other cluster have the label too. So without a
 //! key, they are open only as far as the HTTP port is, and otherwise need the password of a user with the role root.
 
-use kv_client_protocol::api::{AuthError, Caller, Credentials, KvError, Login};
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;
 
 use super::AdmissionState;
 use crate::follow::cluster::MEMBER_LABEL;
-use crate::service::{Running, Service, answer_by};
+use crate::service::Running;
 
 impl AdmissionState {
     /// Refuses the requests of clients over UDP from now on.
@@ -66,34 +66,5 @@ impl AdmissionState {
             ));
         }
         Ok(())
-    }
-}
-
-impl Service {
-    /// Returns the client of an unproven call of `follow`. Its rights are not checked yet. A client or an address that the
-    /// call only names does not count.
-    pub(crate) async fn login_for_follow(&self, ctx: &Ctx) -> Result<Login, Error> {
-        let running = self.running.wait().await;
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        running.require_data(&self.runtime, deadline).await?;
-
-        if let Some(credentials) = Credentials::of_call(ctx) {
-            let login = match self.logins().log_in(running, credentials, ctx.address.ip(), deadline).await {
-                Ok(answer) => self.logins().identify(&answer.token).await?,
-                Err(error) if error.auth() == Some(AuthError::NotEnabled) => Caller::Anyone.into(),
-                Err(error) => return Err(error),
-            };
-            if login.caller != Caller::Anyone {
-                return Ok(login);
-            }
-        }
-
-        self.admission.check_anonymous_follow(running)?;
-        Ok(Caller::Anyone.into())
-    }
-
-    /// Checks that the UDP port serves the sender of a call.
-    pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
-        self.admission.check_sender(ctx, self.cluster.http_url.get())
     }
 }

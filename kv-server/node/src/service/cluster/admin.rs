@@ -10,7 +10,6 @@ use kv_client_protocol::api::{
     Traced,
 };
 use kv_client_requests::survey;
-use kv_port::Error;
 use raft_node::backup::Backup;
 use raft_node::host::HistoryUse;
 use raft_node::machine::StateMachine;
@@ -24,34 +23,12 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::ClusterState;
 use super::faults::Faults;
-use crate::audit::{AdminAction, Fault};
+use crate::audit::Fault;
 use crate::machine::KvMachine;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::{readiness, refusal, whole};
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::Origin;
-use crate::service::admit::{AdmissionState, requests};
-use crate::service::{Running, Service, version};
-
-impl Service {
-    /// Changes the membership or the leader, in one attempt. The inner error is the leader's reason against the change.
-    pub(crate) async fn change_members_for(
-        &self,
-        origin: Origin<'_>,
-        change: MemberChange,
-    ) -> Result<Result<Changed, ChangeError>, Error> {
-        let admitted =
-            self.admit(origin, Operation::MemberChange(&AdminAction::Members(change.clone()))).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            match member_change(running, change, deadline).await {
-                Err(ChangeError::Refused(error)) => Err(error),
-                changed => Ok(changed),
-            }
-        };
-        admitted.serve_as(work, requests::members_changed).await
-    }
-}
+use crate::service::admit::AdmissionState;
+use crate::service::{Running, version};
 
 /// Returns the status with its counters.
 pub(crate) fn status(
@@ -165,7 +142,7 @@ pub(crate) async fn liveness(running: &Running, deadline: Instant) -> Health {
     Health { healthy: reason.is_none(), reason }
 }
 
-async fn member_change(
+pub(in crate::service) async fn member_change(
     running: &Running,
     change: MemberChange,
     deadline: Instant,

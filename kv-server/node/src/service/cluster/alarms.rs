@@ -10,26 +10,9 @@ use rpc_core::runtime::{Instant, Runtime};
 use crate::machine::alarms::{self, Change};
 use crate::machine::levels::LEVEL_ALARMS;
 use crate::replica::memory_budget::MemoryBudget;
+use crate::service::Running;
 use crate::service::admit::access;
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::Origin;
 use crate::service::keys::store_quota::submit;
-use crate::service::{Running, Service};
-
-impl Service {
-    /// Raises or disarms a stored alarm, in one attempt. Returns whether that was a change.
-    pub(crate) async fn change_alarm(
-        &self,
-        origin: Origin<'_>,
-        raised: Raised,
-        is_raised: bool,
-    ) -> Result<bool, Error> {
-        let admitted = self.admit(origin, Operation::Alarm).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = change(&self.runtime, running, raised, is_raised, deadline);
-        admitted.serve(work).await
-    }
-}
 
 impl Running {
     /// Returns the members for whose lack of space the writes at this node are refused: the leader if its disk is full,
@@ -53,7 +36,7 @@ impl Running {
 }
 
 /// Commits the change of an alarm. Returns whether it had an effect.
-async fn change(
+pub(in crate::service) async fn change(
     runtime: &Runtime,
     running: &Running,
     raised: Raised,

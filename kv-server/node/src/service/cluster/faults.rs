@@ -5,17 +5,14 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client_protocol::api::{KvError, MemberFault, MemberFaults, MemberFaultsRequest};
+use kv_client_protocol::api::{MemberFault, MemberFaults, MemberFaultsRequest};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::status::Phase;
 use rpc_core::driver::fault::{Direction, LinkFaults, LinkPolicy};
-use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::KvMachine;
-use crate::service::Service;
-use crate::service::admit::operation::Operation;
 
 /// Link faults of a node that allows them. Cheap to clone.
 #[derive(Clone)]
@@ -45,20 +42,6 @@ impl Order {
     }
 }
 
-impl Service {
-    pub(in crate::service) async fn serve_member_faults(
-        &self,
-        ctx: Ctx,
-        request: MemberFaultsRequest,
-    ) -> Result<MemberFaults, KvError> {
-        let admitted = self.admit(&ctx, Operation::Faults).await?;
-        let node = &admitted.running.node;
-        // A node without faults admits no such request.
-        let change = || self.cluster.faults.as_ref().map(|it| it.change(&self.runtime, node, request));
-        admitted.serve(async { Ok::<_, KvError>(change().unwrap_or_default()) }).await
-    }
-}
-
 impl Faults {
     pub(super) fn new(socket: LinkFaults) -> Self {
         Self { socket, orders: Arc::default() }
@@ -81,7 +64,7 @@ impl Faults {
         }
     }
 
-    fn change(
+    pub(in crate::service) fn change(
         &self,
         runtime: &Runtime,
         node: &Node<KvMachine>,

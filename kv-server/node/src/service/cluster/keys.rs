@@ -4,33 +4,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use kv_client_protocol::api::{KeyUse, KvKeys, OLD_CLIENTS_MAX, OldClient, UserFile};
-use kv_client_requests::UserKey;
+use kv_client_protocol::api::{KeyUse, OLD_CLIENTS_MAX, OldClient, UserFile};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use rpc_core::peer::PeerInfo;
-use rpc_core::rpc::{Ctx, Never};
+use rpc_core::rpc::Ctx;
 use rpc_core::security::{Identity, KeyId, PublicKey};
 
 use crate::machine::{KvMachine, auth};
 use crate::replica::workers::{WhileAwaited, Workers};
-use crate::service::{Running, Service};
-
-// Neither method needs a right or a quorum: the caller has proved a key, and learns no secret but that of all users.
-impl KvKeys for Service {
-    async fn key_use(&self, ctx: Ctx) -> Result<KeyUse, Never> {
-        let running = self.running.wait().await;
-        Ok(key_use(&self.cluster.shown_keys, &self.workers, running, &ctx).await)
-    }
-
-    async fn user_keys(&self, _ctx: Ctx) -> Result<String, Never> {
-        let keys = self.running.wait().await.peer.security().for_clients();
-        Ok(keys.as_ref().map(UserKey::cluster_keys_text).unwrap_or_default())
-    }
-}
+use crate::service::Running;
 
 /// Returns the keys that this node accepts, and the clients that lack the newest one.
-async fn key_use(shown: &Arc<ShownKeys>, workers: &Workers, running: &Running, ctx: &Ctx) -> KeyUse {
+pub(in crate::service) async fn key_use(
+    shown: &Arc<ShownKeys>,
+    workers: &Workers,
+    running: &Running,
+    ctx: &Ctx,
+) -> KeyUse {
     let mut answer = KeyUse::default();
     let Some(keys) = running.peer.security().for_clients() else { return answer };
     answer.keys = keys.iter().map(|keys| keys.id().to_string()).collect();

@@ -11,28 +11,16 @@ use super::admin::microseconds;
 use crate::machine::KvMachine;
 use crate::replica::readiness;
 use crate::replica::workers::Workers;
-use crate::service::admit::origin::Origin;
+use crate::service::Running;
 use crate::service::admit::recent::LastMinute;
 use crate::service::aside;
 use crate::service::watches::WatchesState;
-use crate::service::{Running, Service};
 
 /// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
 const ROWS_MAX: usize = 100;
 
-impl Service {
-    /// Returns the last minute of this node to an operator.
-    pub(crate) async fn last_minute_for(&self, origin: Origin<'_>) -> Result<MemberLoad, Error> {
-        // The question is not counted, so that watching the load adds none.
-        self.check_operator(origin).await?;
-        let node = &self.running.wait().await.node;
-        let minute = self.admission.last_minute(self.runtime.now());
-        report(&self.workers, &self.watches, node, minute).await
-    }
-}
-
 /// Returns the report about the last minute. A worker ranks the clients and prefixes.
-async fn report(
+pub(in crate::service) async fn report(
     workers: &Workers,
     watches: &WatchesState,
     node: &Node<KvMachine>,

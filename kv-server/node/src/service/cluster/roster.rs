@@ -3,47 +3,15 @@
 use std::time::Duration;
 
 use kv_client_protocol::api::{
-    ChangeError, Changed, KvError, KvRoster, Roster, RosterChange, RosterError, peer_address,
+    ChangeError, Changed, KvError, Roster, RosterChange, RosterError, peer_address,
 };
 use kv_port::Error;
 use raft_node::outcome::Consistency;
-use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 
-use crate::audit::AdminAction;
 use crate::machine::levels::LEVEL_ROSTER;
 use crate::replica::refusal;
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::Origin;
-use crate::service::admit::requests;
-use crate::service::{Running, Service, answer_by};
-
-impl KvRoster for Service {
-    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        self.running.wait().await.recent_roster(&self.runtime, deadline).await
-    }
-
-    async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
-        let changed = self.change_roster_for((&ctx).into(), change).await;
-        changed.unwrap_or_else(|error| Err(KvError::from(error).into()))
-    }
-}
-
-impl Service {
-    /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.
-    pub(crate) async fn change_roster_for(
-        &self,
-        origin: Origin<'_>,
-        change: RosterChange,
-    ) -> Result<Result<Changed, RosterError>, Error> {
-        let admitted =
-            self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = change_roster(&self.runtime, running, change, deadline);
-        admitted.serve_as(work, requests::roster_changed).await
-    }
-}
+use crate::service::Running;
 
 impl Running {
     /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most
@@ -65,7 +33,7 @@ impl Running {
 }
 
 /// Makes a change of the roster. The inner error is the leader's reason against it.
-async fn change_roster(
+pub(in crate::service) async fn change_roster(
     runtime: &Runtime,
     running: &Running,
     change: RosterChange,

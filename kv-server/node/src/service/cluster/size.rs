@@ -4,21 +4,16 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use kv_client_protocol::api::{
-    CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, KvSize, MemberChange,
-    ResizeRequest, Resized,
+    CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, MemberChange, Resized,
 };
 use raft_node::SIZE_LEVEL;
 use raft_node::outcome::Consistency;
 use raft_node::status::{MemberStatus, Role};
-use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Mutex;
 
-use crate::audit::AdminAction;
 use crate::replica::refusal;
-use crate::service::admit::operation::Operation;
-use crate::service::admit::requests;
-use crate::service::{Running, Service, answer_by};
+use crate::service::Running;
 use crate::size::Pattern;
 use crate::size::plan::{self, Admission, Resize, View};
 
@@ -31,52 +26,8 @@ pub(crate) struct Sizing {
     turn: Mutex<()>,
 }
 
-impl KvSize for Service {
-    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError> {
-        let action = AdminAction::Resize { size: request.size };
-        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            split(
-                Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?
-                    .resize(request.size)
-                    .await,
-            )
-        };
-        admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
-    }
-
-    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError> {
-        self.check_sender(&ctx)?;
-        let running = self.running.wait().await;
-        let leader = Leader::of(
-            &self.cluster.sizing,
-            &self.runtime,
-            running,
-            answer_by(self.runtime.now(), ctx.deadline),
-        )?;
-        // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
-        if let Admission::Answer(reply) = plan::admission(&leader.view(), &request) {
-            return Ok(reply);
-        }
-        let action = AdminAction::Join { number: request.number };
-        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
-        admitted
-            .serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, requests::members_changed)
-            .await?
-    }
-}
-
-/// Separates a refusal from the leader's reasons against a change, as the metrics do.
-fn split<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, KvError> {
-    match result {
-        Err(ChangeError::Refused(error)) => Err(error),
-        result => Ok(result),
-    }
-}
-
 /// One request on the leader.
-struct Leader<'a> {
+pub(in crate::service) struct Leader<'a> {
     sizing: &'a Sizing,
     runtime: &'a Runtime,
     running: &'a Running,
@@ -85,7 +36,7 @@ struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    fn of(
+    pub(in crate::service) fn of(
         sizing: &'a Sizing,
         runtime: &'a Runtime,
         running: &'a Running,
@@ -100,7 +51,7 @@ impl<'a> Leader<'a> {
         Ok(Self { sizing, runtime, running, pattern, deadline })
     }
 
-    async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
+    pub(in crate::service) async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
         // Nodes do not queue here, so a resize waits for one of them at most.
         let Ok(_turn) = self.sizing.turn.try_lock() else {
             return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
@@ -121,7 +72,7 @@ impl<'a> Leader<'a> {
         Ok(JoinReply::Member)
     }
 
-    async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
+    pub(in crate::service) async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
         if !(1..=CLUSTER_SIZE_MAX).contains(&size) {
             let reason = format!("the size must be from 1 to {CLUSTER_SIZE_MAX}");
             return Err(KvError::Denied { reason }.into());
@@ -210,7 +161,7 @@ impl<'a> Leader<'a> {
         None
     }
 
-    fn view(&self) -> View {
+    pub(in crate::service) fn view(&self) -> View {
         let status = self.running.node.status();
         let roster = self.running.node.roster();
         let member = |member: &MemberStatus| {

@@ -11,52 +11,11 @@ use rpc_core::runtime::{Instant, Runtime};
 use super::limits::Space;
 use super::prepare::{ANY_LEVEL, Proposed};
 use crate::machine::compaction;
-use crate::machine::levels::LEVEL_DECIDED;
 use crate::machine::levels::LEVEL_LARGE;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
-use crate::service::{Running, Service};
-
-impl Service {
-    /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
-    pub(crate) async fn judge_compaction(
-        &self,
-        origin: Origin<'_>,
-        revision: u64,
-    ) -> Result<Option<Compaction>, Error> {
-        if self.running().is_some_and(|running| running.node.level() >= LEVEL_DECIDED) {
-            return Ok(None);
-        }
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        judge(admitted.running, revision, admitted.deadline).await
-    }
-
-    /// Compacts the revisions before `revision`, in one attempt.
-    pub(crate) async fn compact_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        revision: u64,
-    ) -> Result<Compaction, Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let sender = admitted.access.login.clone();
-        let work = compact(self.space(running), id, revision, &sender, deadline);
-        admitted.serve(work).await
-    }
-
-    /// As [`Service::compact_for`], without a session and without an answer. A revision that does not exist yet
-    /// stands for the present one, and repeating a compaction of unknown outcome does no harm.
-    pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = submit(&self.runtime, running, revision, deadline);
-        admitted.serve(work).await
-    }
-}
+use crate::service::Running;
+use crate::service::admit::origin::WriteId;
 
 impl Running {
     /// Returns the last revision that is compacted, as far as this node knows.
@@ -67,7 +26,11 @@ impl Running {
 }
 
 /// Returns the outcome of a compaction, or `None` if it must be proposed.
-async fn judge(running: &Running, revision: u64, deadline: Instant) -> Result<Option<Compaction>, Error> {
+pub(in crate::service) async fn judge(
+    running: &Running,
+    revision: u64,
+    deadline: Instant,
+) -> Result<Option<Compaction>, Error> {
     let node = &running.node;
     let last = |rows: &dyn VersionsRead| compaction::last(rows);
     let read = node.read_versions(Consistency::Linearizable, deadline, last).await;
@@ -83,7 +46,7 @@ async fn judge(running: &Running, revision: u64, deadline: Instant) -> Result<Op
 }
 
 /// Commits a compaction as a write of a session.
-async fn compact(
+pub(in crate::service) async fn compact(
     space: Space<'_>,
     id: WriteId,
     revision: u64,
@@ -98,7 +61,12 @@ async fn compact(
 }
 
 /// Commits a compaction without a session, up to the present revision at most.
-async fn submit(runtime: &Runtime, running: &Running, revision: u64, deadline: Instant) -> Result<(), Error> {
+pub(in crate::service) async fn submit(
+    runtime: &Runtime,
+    running: &Running,
+    revision: u64,
+    deadline: Instant,
+) -> Result<(), Error> {
     let node = &running.node;
     running.require_level(runtime, LEVEL_LARGE, deadline).await?;
     let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;

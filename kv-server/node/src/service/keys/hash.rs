@@ -16,30 +16,12 @@ use rpc_core::runtime::{Instant, Runtime};
 use crate::machine::compaction;
 use crate::machine::keys::{self, Found};
 use crate::service::admit::admission::Load;
-use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::{AdmissionState, access};
-use crate::service::{Running, Service, answer_by};
-
-impl Service {
-    /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
-    /// revision does not exist yet. The time limit of `context` applies to each page.
-    pub(crate) async fn hash_for(
-        &self,
-        context: &RequestContext,
-        revision: Option<u64>,
-    ) -> Result<Option<KeysHash>, Error> {
-        let origin = Origin::Port { context, deadline: self.runtime.now() + context.timeout };
-        let mut admitted = self.admit(origin, Operation::Operate).await?;
-        drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = hash(&self.runtime, &self.admission, running, context, revision, deadline);
-        admitted.serve(work).await
-    }
-}
+use crate::service::{Running, answer_by};
 
 /// Hashes the keys at `revision`. Each page waits for a turn of its own.
-async fn hash(
+pub(in crate::service) async fn hash(
     runtime: &Runtime,
     admission: &AdmissionState,
     running: &Running,

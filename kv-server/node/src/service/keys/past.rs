@@ -7,41 +7,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    BackupStatus, KeyRange, KvError, KvPast, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply,
-    PastRequest, Point,
+    KeyRange, KvError, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
-use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::backup::{Backups, Question};
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
 use crate::machine::{KvMachine, follow};
-use crate::service::admit::operation::Operation;
-use crate::service::{Running, Service};
+use crate::service::Running;
 
-impl KvPast for Service {
-    // As the status of the node, it needs neither a right nor a quorum.
-    async fn backup_status(&self, _ctx: Ctx) -> Result<Option<BackupStatus>, KvError> {
-        Ok(self.backups.get().map(|backups| backups.status()))
-    }
-
-    async fn past_keys(&self, ctx: Ctx, request: PastRequest) -> Result<PastReply, KvError> {
-        let keys = KeyRange::of_prefix(request.prefix.clone());
-        // As a request for changes, it may wait for long, and so takes no turn.
-        let admitted = self.admit(&ctx, Operation::Changes(&keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = async {
-            let is_time = matches!(request.point, Point::TimeMs(_));
-            let reply = read_past(&self.runtime, &self.backups, running, request, &keys, deadline).await?;
-            Ok::<_, KvError>(if is_time { unless_copied(running, reply) } else { reply })
-        };
-        admitted.serve(read).await
-    }
-}
-
-async fn read_past(
+pub(in crate::service) async fn read_past(
     runtime: &Runtime,
     backups: &OnceLock<Arc<Backups>>,
     running: &Running,
@@ -80,7 +57,7 @@ async fn read_past(
 
 /// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which
 /// can be hours after that of their write.
-fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
+pub(in crate::service) fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
     let (PastReply::Page(page), Some(switched)) = (&reply, running.follow.relations().switched) else {
         return reply;
     };

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use kv_client_protocol::api::{
     KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse,
 };
-use kv_port::Error;
 use raft_node::host::RowSpace;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
@@ -15,44 +14,16 @@ use rpc_core::runtime::Instant;
 
 use super::limits::Space;
 use crate::machine::{keys, row_key};
+use crate::service::Running;
 use crate::service::admit::access;
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::Origin;
-use crate::service::aside;
-use crate::service::{Running, Service};
-
-impl Service {
-    /// Returns the space below a prefix, in one attempt.
-    pub(crate) async fn space_for(
-        &self,
-        origin: Origin<'_>,
-        request: SpaceRequest,
-    ) -> Result<SpaceReply, Error> {
-        let range = KeyRange::of_prefix(request.prefix.clone());
-        let admitted = self.admit(origin, Operation::Range(&range)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let login = admitted.access.login.clone();
-        let work = async {
-            let reply = aside(&self.workers, count(running.clone(), request, deadline)).await?;
-            let quotas = self.space(running).quotas_around(&login, &range.from).await?;
-            Ok::<_, KvError>(SpaceReply { quotas, ..reply })
-        };
-        admitted.serve(work).await
-    }
-
-    /// Returns all quotas whose prefixes the client may read.
-    pub(crate) async fn quotas_for(&self, origin: Origin<'_>) -> Result<Vec<QuotaStatus>, Error> {
-        let admitted = self.admit(origin, Operation::Quotas).await?;
-        let login = admitted.access.login.clone();
-        let space = self.space(admitted.running);
-        let work = space.quotas_around(&login, b"");
-        admitted.serve(work).await
-    }
-}
 
 impl Space<'_> {
     /// Returns the quotas that enclose a prefix or lie within it, if the client may read their keys.
-    async fn quotas_around(&self, login: &Login, prefix: &[u8]) -> Result<Vec<QuotaStatus>, KvError> {
+    pub(in crate::service) async fn quotas_around(
+        &self,
+        login: &Login,
+        prefix: &[u8],
+    ) -> Result<Vec<QuotaStatus>, KvError> {
         let mut found = Vec::new();
         for active in self.prefix_quotas.all().iter() {
             let quota = &active.quota;
@@ -73,7 +44,11 @@ impl Space<'_> {
     }
 }
 
-async fn count(running: Running, request: SpaceRequest, deadline: Instant) -> Result<SpaceReply, KvError> {
+pub(in crate::service) async fn count(
+    running: Running,
+    request: SpaceRequest,
+    deadline: Instant,
+) -> Result<SpaceReply, KvError> {
     let present =
         |rows: &dyn VersionsRead| keys::has_plain(rows, b"", None).map(|has| (rows.span().newest, has));
     let (revision, has_plain) = running.read(Consistency::Linearizable, deadline, present).await?.value;

@@ -22,40 +22,14 @@ use crate::machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, Tran
 use crate::machine::{KvMachine, lease, sender};
 use crate::plant;
 use crate::replica::proposal;
+use crate::service::Running;
 use crate::service::admit::access;
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::Origin;
-use crate::service::{Running, Service};
 
 const _: () = assert!(RENEWALS_MAX <= RENEWED_MAX);
 
-impl Service {
-    /// Extends at most [`RENEWALS_MAX`] leases, in one attempt. Returns the time to live of each in
-    /// milliseconds, or `None` if it has ended. `cluster` is the one that the client has named.
-    pub(crate) async fn renew_for(
-        &self,
-        origin: Origin<'_>,
-        cluster: Option<u128>,
-        leases: &[u64],
-    ) -> Result<Vec<Option<u64>>, Error> {
-        assert!(leases.len() <= RENEWALS_MAX, "the renewals of a request fit into one entry");
-        let admitted = self.admit(origin, Operation::Renew(leases)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let login = admitted.access.login.clone();
-        let work = async {
-            if let Some(cluster) = cluster {
-                running.check_lineage(cluster)?;
-            }
-            running.require_versions(&self.runtime, deadline).await?;
-            self.leases.renew(&self.runtime, running, &login, leases, deadline).await
-        };
-        admitted.serve(work).await
-    }
-}
-
 impl LeasesState {
     /// Proposes renewals, and returns the time to live of each lease that still exists.
-    async fn renew(
+    pub(in crate::service) async fn renew(
         &self,
         runtime: &Runtime,
         running: &Running,

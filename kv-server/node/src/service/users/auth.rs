@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials,
-    KeyRange, KvAuth, KvError, Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
+    AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials, KeyRange, KvError,
+    Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
 use kv_port::Error;
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
-use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::passwords::Checked;
@@ -23,77 +22,13 @@ use crate::machine::follow;
 use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
-use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
-use crate::service::admit::requests;
+use crate::service::Running;
+use crate::service::admit::origin::WriteId;
 use crate::service::keys::limits::Space;
 use crate::service::keys::prepare::Proposed;
-use crate::service::{Running, Service};
-
-impl KvAuth for Service {
-    async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {
-        Ok(self.auth_for((&ctx).into(), question).await?)
-    }
-
-    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
-        let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
-        let name = WriteId { cluster, session, sequence, floor };
-        Ok(self.change_auth_for((&ctx).into(), &name, change).await?)
-    }
-
-    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
-        Ok(self.authenticate_for((&ctx).into(), credentials).await?)
-    }
-}
-
-impl Service {
-    /// Returns users, roles, or whether authentication is on.
-    pub(crate) async fn auth_for(
-        &self,
-        origin: Origin<'_>,
-        question: AuthQuestion,
-    ) -> Result<AuthAnswer, Error> {
-        let admitted = self.admit(origin, Operation::Auth(&question)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(answer(running, &question, deadline)).await
-    }
-
-    /// Changes users or roles, in one attempt.
-    pub(crate) async fn change_auth_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        change: AuthChange,
-    ) -> Result<AuthChanged, Error> {
-        let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let sender = admitted.access.login.clone();
-        let owned = self.keys.owners.check_request(&admitted, id.session).await;
-        let work = async {
-            owned?;
-            change_auth(self.space(running), &self.users, id, change, &sender, deadline).await
-        };
-        admitted.serve_as(work, requests::changed).await
-    }
-
-    /// Returns a token for a user with a password.
-    pub(crate) async fn authenticate_for(
-        &self,
-        origin: Origin<'_>,
-        credentials: Credentials,
-    ) -> Result<AuthToken, Error> {
-        let mut admitted = self.admit(origin, Operation::Authenticate(&credentials.name)).await?;
-        // A login mostly waits, and each host may have a limited number of them.
-        drop(admitted.permit.take());
-        let address = origin.client_address().ip();
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(self.logins().log_in(running, credentials, address, deadline)).await
-    }
-}
 
 /// Commits a change of users or roles.
-async fn change_auth(
+pub(in crate::service) async fn change_auth(
     space: Space<'_>,
     users: &UsersState,
     id: WriteId,
@@ -242,7 +177,11 @@ async fn read_user(
     read.map(|read| read.value).map_err(|error| refusal::of_read(error, &running.node))
 }
 
-async fn answer(running: &Running, question: &AuthQuestion, deadline: Instant) -> Result<AuthAnswer, Error> {
+pub(in crate::service) async fn answer(
+    running: &Running,
+    question: &AuthQuestion,
+    deadline: Instant,
+) -> Result<AuthAnswer, Error> {
     let find = |rows: &dyn VersionsRead| {
         Ok(match question {
             AuthQuestion::Status => {

@@ -1,48 +1,17 @@
-//! Methods that tell who changed a key.
+//! Changes of keys with their writers.
 
 use std::io;
 
-use kv_client_protocol::api::{
-    AuditReply, AuditRequest, AuditedChange, ChangesRequest, HistoryReply, KvAudit, KvError, VersionsRequest,
-};
+use kv_client_protocol::api::{AuditReply, AuditRequest, AuditedChange, ChangesRequest, KvError};
 use kv_port::Error;
 use raft_node::machine::VersionsRead;
-use rpc_core::rpc::Ctx;
 
 use super::Watches;
 use super::subscriptions::Changed;
 use super::watch::{Found, IfLarge};
-use crate::service::Service;
 use crate::service::admit::admitted::Admitted;
-use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
-use crate::service::admit::requests;
 use crate::service::keys::read::{self, writer};
-
-impl KvAudit for Service {
-    async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
-        self.watches(admitted.running).serve_audit((&ctx).into(), admitted, request).await
-    }
-
-    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
-        Ok(self.history_for((&ctx).into(), request).await?)
-    }
-}
-
-impl Service {
-    /// Returns the versions of a key with their writers.
-    pub(crate) async fn history_for(
-        &self,
-        origin: Origin<'_>,
-        request: VersionsRequest,
-    ) -> Result<HistoryReply, Error> {
-        let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
-        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
-    }
-}
 
 impl Watches<'_> {
     /// Returns the next changes with their writers, or waits for one.

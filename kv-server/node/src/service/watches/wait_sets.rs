@@ -23,13 +23,12 @@ use super::subscriptions::Subscriber;
 use super::watch_budget::{Slots, WatchBudget};
 use super::{Watches, WatchesState};
 use crate::machine::levels::LEVEL_VERSIONS;
+use crate::service::Running;
 use crate::service::admit::admission::Client;
 use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
-use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::read::reach;
-use crate::service::{Running, Service};
 
 /// Time without a call after which a set ends.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -92,18 +91,6 @@ struct Call {
     end: Instant,
     /// Dropped if the set does not have the version of the request.
     reply: oneshot::Sender<Result<WaitReply, KvError>>,
-}
-
-impl Service {
-    /// Changes a set, or waits for it.
-    pub(crate) async fn serve_wait(
-        &self,
-        ctx: Ctx,
-        request: WaitRequest,
-    ) -> Result<Option<WaitReply>, KvError> {
-        let admitted = self.admit(&ctx, Operation::Wait(&request)).await?;
-        self.watches(admitted.running).serve_wait(&ctx, admitted, request).await
-    }
 }
 
 impl WatchesState {

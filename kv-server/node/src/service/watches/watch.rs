@@ -11,15 +11,12 @@ use kv_client_protocol::api::{
 };
 use kv_port::watch::Position;
 use kv_port::{Error, RequestContext};
-use rpc_core::rpc::Ctx;
 
 pub(crate) use self::poll::{Found, IfLarge, LongPoll};
 use super::Watches;
 use super::subscriptions::{Changed, Hub, Subscriber};
-use crate::service::Service;
 use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
-use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::turns::AnswerSize;
 use crate::service::keys::read::reach;
@@ -31,18 +28,6 @@ pub(crate) trait PlainChanges {
 
     /// Returns the next of these changes, or waits for one as long as there can be further ones.
     fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send;
-}
-
-impl Service {
-    /// Returns the next changes without waiting. They may end within a revision.
-    pub(crate) async fn serve_changes_part(
-        &self,
-        ctx: Ctx,
-        request: PartRequest,
-    ) -> Result<PartReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
-        self.watches(admitted.running).serve_part((&ctx).into(), admitted, request).await
-    }
 }
 
 impl<'a> Watches<'a> {

@@ -1,21 +1,24 @@
-//! Methods for history, transactions and leases.
+//! Methods for reads, commits, leases and watches.
 
 use kv_client_protocol::api::{
-    BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest, CommitWithRequest,
-    IncrementAnswer, IncrementWithRequest, Increments, KvError, KvStore, KvTerms, LeasesReply, LeasesRequest,
-    ReadReply, ReadRequest, RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest,
+    AuditReply, AuditRequest, BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest,
+    CommitWithRequest, HistoryReply, IncrementAnswer, IncrementWithRequest, Increments, KvAudit, KvError,
+    KvLeaseKeys, KvStore, KvTerms, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PartReply,
+    PartRequest, ReadReply, ReadRequest, RenewRequest, Renewed, TTL_MS_MAX, Terms, Transaction,
+    VersionsReply, VersionsRequest, WaitReply, WaitRequest,
 };
-use kv_port::{Commit, Error};
+use kv_port::{Commit, Error, Grant, RENEWALS_MAX};
 use rpc_core::rpc::Ctx;
 
-use super::admit::admission::Load;
-use super::admit::operation::Operation;
-use super::admit::origin::{Named, Origin, WriteId};
-use super::admit::{access, requests};
-use super::keys::results::{self, Settled};
-use super::keys::{read, write};
-use super::leases::list;
-use super::{Running, Service, read_aside};
+use crate::machine::levels::LEVEL_BULK;
+use crate::service::admit::admission::Load;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::{access, requests};
+use crate::service::keys::results::{self, Settled};
+use crate::service::keys::{read, write};
+use crate::service::leases::{lease_keys, list};
+use crate::service::{Running, Service, read_aside};
 
 impl KvStore for Service {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
@@ -53,6 +56,23 @@ impl KvStore for Service {
 impl KvTerms for Service {
     async fn commit_with(&self, ctx: Ctx, request: CommitWithRequest) -> Result<CommitAnswer, KvError> {
         self.commit_on(&ctx, request.request, Some(request.terms)).await
+    }
+}
+
+impl KvLeaseKeys for Service {
+    async fn lease_keys(&self, ctx: Ctx, request: LeaseKeysRequest) -> Result<LeaseKeysReply, KvError> {
+        Ok(self.lease_keys_for((&ctx).into(), request).await?)
+    }
+}
+
+impl KvAudit for Service {
+    async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
+        self.watches(admitted.running).serve_audit((&ctx).into(), admitted, request).await
+    }
+
+    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
+        Ok(self.history_for((&ctx).into(), request).await?)
     }
 }
 
@@ -119,7 +139,7 @@ impl Service {
     }
 
     /// Commits the transaction of a call with any number of increments.
-    pub(super) async fn increment_on(
+    pub(in crate::service) async fn increment_on(
         &self,
         ctx: &Ctx,
         request: IncrementWithRequest,
@@ -166,5 +186,103 @@ impl Service {
             Ok::<_, Error>(settled)
         };
         admitted.serve_as(work, results::committed).await
+    }
+
+    /// Grants a lease to a client of etcd's API, in one attempt. It may live longer than those of the store's own
+    /// API, and have any id.
+    pub(crate) async fn grant_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        grant: Grant,
+    ) -> Result<Settled, Error> {
+        let commit = Commit::from(grant);
+        // Admission checks the limits of the store's own API. The state machine takes any time to live.
+        let checked =
+            Transaction { grant_ms: Some(grant.ttl_ms.min(TTL_MS_MAX)), ..commit.transaction.clone() };
+        let admitted = self.admit(origin, Operation::Commit(&checked, commit.terms.as_ref())).await?;
+        let id = name.id()?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let login = admitted.access.login.clone();
+        let work = async {
+            if grant.id < 0 {
+                running.require_level(&self.runtime, LEVEL_BULK, deadline).await?;
+            }
+            write::commit(self.space(running), id, commit, &login, deadline).await
+        };
+        admitted.serve_as(work, results::committed).await
+    }
+
+    /// Returns a page of the keys of a lease. It needs the same rights as a list with this lease and its keys.
+    pub(crate) async fn lease_keys_for(
+        &self,
+        origin: Origin<'_>,
+        request: LeaseKeysRequest,
+    ) -> Result<LeaseKeysReply, Error> {
+        let LeaseKeysRequest { lease, after, consistency, .. } = request;
+        let listing = LeasesRequest { from: lease, limit: 1, keys: true, consistency };
+        let admitted = self.admit(origin, Operation::Leases(&listing)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let read = async {
+            let read = running
+                .read(consistency.into(), deadline, |rows| lease_keys::page(rows, lease, &after))
+                .await;
+            read.map(|read| read.value)
+        };
+        admitted.serve(read).await
+    }
+
+    /// Extends at most [`RENEWALS_MAX`] leases, in one attempt. Returns the time to live of each in
+    /// milliseconds, or `None` if it has ended. `cluster` is the one that the client has named.
+    pub(crate) async fn renew_for(
+        &self,
+        origin: Origin<'_>,
+        cluster: Option<u128>,
+        leases: &[u64],
+    ) -> Result<Vec<Option<u64>>, Error> {
+        assert!(leases.len() <= RENEWALS_MAX, "the renewals of a request fit into one entry");
+        let admitted = self.admit(origin, Operation::Renew(leases)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let login = admitted.access.login.clone();
+        let work = async {
+            if let Some(cluster) = cluster {
+                running.check_lineage(cluster)?;
+            }
+            running.require_versions(&self.runtime, deadline).await?;
+            self.leases.renew(&self.runtime, running, &login, leases, deadline).await
+        };
+        admitted.serve(work).await
+    }
+
+    /// Returns the versions of a key with their writers.
+    pub(crate) async fn history_for(
+        &self,
+        origin: Origin<'_>,
+        request: VersionsRequest,
+    ) -> Result<HistoryReply, Error> {
+        let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
+        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
+    }
+
+    /// Returns the next changes without waiting. They may end within a revision.
+    pub(crate) async fn serve_changes_part(
+        &self,
+        ctx: Ctx,
+        request: PartRequest,
+    ) -> Result<PartReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
+        self.watches(admitted.running).serve_part((&ctx).into(), admitted, request).await
+    }
+
+    /// Changes a set, or waits for it.
+    pub(crate) async fn serve_wait(
+        &self,
+        ctx: Ctx,
+        request: WaitRequest,
+    ) -> Result<Option<WaitReply>, KvError> {
+        let admitted = self.admit(&ctx, Operation::Wait(&request)).await?;
+        self.watches(admitted.running).serve_wait(&ctx, admitted, request).await
     }
 }

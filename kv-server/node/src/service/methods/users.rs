@@ -1,0 +1,76 @@
+//! Methods for users, roles and logins.
+
+use kv_client_protocol::api::{
+    AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthQuestion, AuthToken, Credentials, KvAuth,
+    KvError,
+};
+use kv_port::Error;
+use rpc_core::rpc::Ctx;
+
+use crate::service::Service;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::requests;
+use crate::service::users::auth;
+
+impl KvAuth for Service {
+    async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {
+        Ok(self.auth_for((&ctx).into(), question).await?)
+    }
+
+    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
+        let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
+        let name = WriteId { cluster, session, sequence, floor };
+        Ok(self.change_auth_for((&ctx).into(), &name, change).await?)
+    }
+
+    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
+        Ok(self.authenticate_for((&ctx).into(), credentials).await?)
+    }
+}
+
+impl Service {
+    /// Returns users, roles, or whether authentication is on.
+    pub(crate) async fn auth_for(
+        &self,
+        origin: Origin<'_>,
+        question: AuthQuestion,
+    ) -> Result<AuthAnswer, Error> {
+        let admitted = self.admit(origin, Operation::Auth(&question)).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(auth::answer(running, &question, deadline)).await
+    }
+
+    /// Changes users or roles, in one attempt.
+    pub(crate) async fn change_auth_for(
+        &self,
+        origin: Origin<'_>,
+        name: &dyn Named,
+        change: AuthChange,
+    ) -> Result<AuthChanged, Error> {
+        let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
+        let id = name.id()?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let sender = admitted.access.login.clone();
+        let owned = self.keys.owners.check_request(&admitted, id.session).await;
+        let work = async {
+            owned?;
+            auth::change_auth(self.space(running), &self.users, id, change, &sender, deadline).await
+        };
+        admitted.serve_as(work, requests::changed).await
+    }
+
+    /// Returns a token for a user with a password.
+    pub(crate) async fn authenticate_for(
+        &self,
+        origin: Origin<'_>,
+        credentials: Credentials,
+    ) -> Result<AuthToken, Error> {
+        let mut admitted = self.admit(origin, Operation::Authenticate(&credentials.name)).await?;
+        // A login mostly waits, and each host may have a limited number of them.
+        drop(admitted.permit.take());
+        let address = origin.client_address().ip();
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(self.logins().log_in(running, credentials, address, deadline)).await
+    }
+}
