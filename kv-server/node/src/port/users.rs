@@ -62,12 +62,12 @@ pub(super) async fn authenticate(call: Call, credentials: Credentials) -> Result
 /// Returns the token in the name of a write, if the client may settle that write.
 pub(super) async fn own_write(call: Call, name: String) -> Result<Token, Error> {
     let (service, login) = (call.service(), &call.context.login);
+    let logins = service.logins();
     if login.caller != Caller::Root {
         // No later step checks this client, and the node may not know yet that it needs a user, or that it is none.
-        service.logins().catch_up().await?;
+        logins.catch_up().await?;
     }
-    let owned =
-        service.logins().check_login(login).and_then(|()| service.logins().own_write(&login.caller, &name));
+    let owned = logins.check_login(login).and_then(|()| logins.own_write(&login.caller, &name));
     if let Err(error @ Error::Auth { .. }) = &owned {
         let user = login.caller.name().map(str::to_owned);
         service

@@ -135,11 +135,8 @@ impl KvSize for Service {
         let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = async {
-            split(
-                Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?
-                    .resize(request.size)
-                    .await,
-            )
+            let leader = Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?;
+            split(leader.resize(request.size).await)
         };
         admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
     }
@@ -147,12 +144,8 @@ impl KvSize for Service {
     async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError> {
         self.check_sender(&ctx)?;
         let running = self.running.wait().await;
-        let leader = Leader::of(
-            &self.cluster.sizing,
-            &self.runtime,
-            running,
-            answer_by(self.runtime.now(), ctx.deadline),
-        )?;
+        let deadline = answer_by(self.runtime.now(), ctx.deadline);
+        let leader = Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?;
         // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
         if let Admission::Answer(reply) = plan::admission(&leader.view(), &request) {
             return Ok(reply);
