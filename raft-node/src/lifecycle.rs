@@ -74,7 +74,7 @@ pub(crate) type RaftHandle = Raft<TypeConfig, AnyHost>;
 /// serves or uses the node.
 pub(crate) struct Lifecycle {
     pub(crate) runtime: Runtime,
-    pub(crate) started: Instant,
+    pub(crate) start: Start,
     pub(crate) config: NodeConfig,
     pub(crate) settings: StartupSettings,
     pub(crate) disk: Disk,
@@ -87,25 +87,10 @@ pub(crate) struct Lifecycle {
     pub(crate) contacts: Contacts,
     pub(crate) findings: Findings,
     pub(crate) repairer: Repairer,
-    /// Time between the beginnings of two passes of the scrubber, if it is not the default.
-    pub(crate) scrub_interval: Mutex<Option<Duration>>,
     /// Last membership change that this node completed, and its result. Locked during a change.
     pub(crate) changed: tokio::sync::Mutex<Option<(MemberChange, u64)>>,
-    pub(crate) history: HistorySettings,
-    /// Format level above which this node does not let the cluster go.
-    pub(crate) level_hold: OnceLock<u8>,
-    /// Name and URLs that this node publishes.
-    pub(crate) profile: OnceLock<Profile>,
-    /// Random number of this start.
-    process: u64,
-    began_empty: bool,
-    /// See [`StartupSettings::needs_majority`].
-    lacks_majority: AtomicBool,
-    log_end_at_start: Option<LogId>,
-    /// The applied state has been that of the cluster at some time since the start.
-    has_had_data: AtomicBool,
-    /// The decision forbids answers to clients. It is kept here too, because every request checks it.
-    is_withheld: AtomicBool,
+    pub(crate) options: Options,
+    availability: Availability,
     clock: ClusterClock,
     state: Mutex<State>,
     network: OnceLock<Arc<Network>>,
@@ -113,6 +98,39 @@ pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
     /// Locked while the identity changes.
     identity_lock: tokio::sync::Mutex<()>,
+}
+
+/// Facts about this start of the node.
+pub(crate) struct Start {
+    pub(crate) at: Instant,
+    /// Random number that tells this start from all others.
+    process: u64,
+    /// The node had neither a state nor a committed entry.
+    began_empty: bool,
+    /// Last entry that the log had.
+    log_end: Option<LogId>,
+}
+
+/// Settings that the program may give a node after its start.
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) history: HistorySettings,
+    /// Time between the beginnings of two passes of the scrubber, if it is not the default.
+    pub(crate) scrub_interval: Mutex<Option<Duration>>,
+    /// Format level above which this node does not let the cluster go.
+    pub(crate) level_hold: OnceLock<u8>,
+    /// Name and URLs that this node publishes.
+    pub(crate) profile: OnceLock<Profile>,
+}
+
+/// Flags that decide whether clients are served. Every request checks them, so they need no lock.
+struct Availability {
+    /// See [`StartupSettings::needs_majority`].
+    lacks_majority: AtomicBool,
+    /// The applied state has been that of the cluster at some time since the start.
+    has_had_data: AtomicBool,
+    /// The last decision forbids answers to clients.
+    is_withheld: AtomicBool,
 }
 
 /// Identity of the node, and its way into a cluster.
@@ -222,15 +240,20 @@ impl Lifecycle {
         let Storage { identity, log, host } = storage;
         let (phase, _) = watch::Channel::channel(Phase::Forming { missing: Vec::new() });
         Self {
-            process: runtime.random_u64(),
-            // After a crash, a young cluster has all its state in the log.
-            began_empty: host.cluster().is_none() && log.bounds().committed_end() == 0,
-            lacks_majority: AtomicBool::new(
-                settings.needs_majority && !settings.is_forced && identity.transit.is_some(),
-            ),
-            log_end_at_start: log.bounds().last,
-            has_had_data: AtomicBool::new(false),
-            is_withheld: AtomicBool::new(false),
+            start: Start {
+                at: runtime.now(),
+                process: runtime.random_u64(),
+                // After a crash, a young cluster has all its state in the log.
+                began_empty: host.cluster().is_none() && log.bounds().committed_end() == 0,
+                log_end: log.bounds().last,
+            },
+            availability: Availability {
+                lacks_majority: AtomicBool::new(
+                    settings.needs_majority && !settings.is_forced && identity.transit.is_some(),
+                ),
+                has_had_data: AtomicBool::new(false),
+                is_withheld: AtomicBool::new(false),
+            },
             spans: Arc::new(Spans::new(runtime.clone())),
             freshness: Arc::new(Freshness::new(runtime.random_u64())),
             guard: RestartGuard::new(&runtime, log.vote_saved(), &config.timers),
@@ -242,16 +265,12 @@ impl Lifecycle {
                 StoredLog::of(&log),
                 Arc::clone(host.damage()),
             ),
-            scrub_interval: Mutex::new(None),
             clock: ClusterClock::default(),
-            started: runtime.now(),
             runtime,
             config,
             host,
             changed: tokio::sync::Mutex::new(None),
-            history: HistorySettings::default(),
-            level_hold: OnceLock::new(),
-            profile: OnceLock::new(),
+            options: Options::default(),
             space: Arc::new(DiskSpace::new(disk.clone())),
             disk,
             log,
@@ -299,7 +318,7 @@ impl Lifecycle {
         if self.has_left() {
             return false;
         }
-        if self.has_had_data.load(Ordering::Relaxed) || plant::READ_BEFORE_DATA.is_planted() {
+        if self.availability.has_had_data.load(Ordering::Relaxed) || plant::READ_BEFORE_DATA.is_planted() {
             return true;
         }
         let Some(running) = self.running() else { return false };
@@ -307,8 +326,8 @@ impl Lifecycle {
             self.host.cluster().is_some() && self.host.membership().get_node(&running.name.id).is_some();
         // A founder is a member from the first entry on, however much the others have written without it.
         let has_caught_up =
-            !self.began_empty || matches!(self.age(self.host.applied().index()), Age::AtMost(_));
-        self.has_had_data.fetch_or(is_member && has_caught_up, Ordering::Relaxed);
+            !self.start.began_empty || matches!(self.age(self.host.applied().index()), Age::AtMost(_));
+        self.availability.has_had_data.fetch_or(is_member && has_caught_up, Ordering::Relaxed);
         is_member && has_caught_up
     }
 
@@ -334,7 +353,7 @@ impl Lifecycle {
 
     /// Returns whether the node has stopped, or gives way to another node or cluster.
     pub(crate) fn has_left(&self) -> bool {
-        self.is_withheld.load(Ordering::Relaxed)
+        self.availability.is_withheld.load(Ordering::Relaxed)
             || matches!(&*self.phase.borrow_watched(), Phase::Replaced { .. } | Phase::Stopped(_))
     }
 
@@ -453,7 +472,7 @@ impl Lifecycle {
     /// Returns the highest format level to which this node agrees. A hold cannot undo what the cluster has reached.
     pub(crate) fn level_allowed(&self) -> u8 {
         let supported = self.host.machine.level_max();
-        self.level_hold.get().map_or(supported, |held| supported.min(self.host.level().max(*held)))
+        self.options.level_hold.get().map_or(supported, |held| supported.min(self.host.level().max(*held)))
     }
 
     /// Returns the cluster clock in milliseconds for a proposal of this leader; `None` before format level 1.

@@ -135,7 +135,7 @@ impl<S: StateMachine> Boot<S> {
     /// Keeps the cluster from going above a format level while this node is a member, so that programs which know
     /// only that level can still read its data. It cannot lower the level. Only the first call has an effect.
     pub fn hold_level(&self, level: u8) {
-        let _ = self.lifecycle.level_hold.set(level);
+        let _ = self.lifecycle.options.level_hold.set(level);
     }
 
     /// Counts repairs that were made before this start.
@@ -382,7 +382,7 @@ impl<S: StateMachine> Node<S> {
     /// Sets the time between the beginnings of two passes in which the node reads all its data again. Default: a day.
     #[doc(hidden)]
     pub fn set_scrub_interval(&self, interval: Duration) {
-        *self.lifecycle.scrub_interval.lock() = Some(interval);
+        *self.lifecycle.options.scrub_interval.lock() = Some(interval);
     }
 
     /// Returns the steps of traced requests on this node.
@@ -600,21 +600,21 @@ impl<S: StateMachine> Node<S> {
     /// Sets the limits of the cluster's history while this node is the leader, from format level 4 on. Only the
     /// first call has an effect. All members should have the same limits: those of the leader apply.
     pub fn limit_history(&self, limits: HistoryLimits) {
-        let _ = self.lifecycle.history.limits.set(limits);
+        let _ = self.lifecycle.options.history.limits.set(limits);
     }
 
     /// As [`Node::limit_history`], for the age alone. The history then still keeps its last minutes beyond the
     /// default size.
     #[doc(hidden)]
     pub fn limit_history_age(&self, age_ms_max: u64) {
-        let _ = self.lifecycle.history.age_ms_max.set(age_ms_max);
+        let _ = self.lifecycle.options.history.age_ms_max.set(age_ms_max);
     }
 
     /// Sets the memory in bytes that this node has for the last minutes of the history. Only the first call has an
     /// effect. Default: 128 MiB.
     #[doc(hidden)]
     pub fn limit_history_memory(&self, memory_max: u64) {
-        let _ = self.lifecycle.history.memory_max.set(memory_max);
+        let _ = self.lifecycle.options.history.memory_max.set(memory_max);
     }
 
     /// Returns the size of the history, and what limits it.
@@ -640,7 +640,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the level that [`Boot::hold_level`] has set.
     #[doc(hidden)]
     pub fn level_hold(&self) -> Option<u8> {
-        self.lifecycle.level_hold.get().copied()
+        self.lifecycle.options.level_hold.get().copied()
     }
 
     /// Returns the members, including this node, that [hold](Boot::hold_level) the cluster below a format level, as
@@ -821,7 +821,7 @@ impl<S: StateMachine> Node<S> {
     /// Sets the name and the URLs of this node, which it writes to the log from format level 7 on. Only the first
     /// call has an effect.
     pub fn publish(&self, profile: Profile) {
-        let _ = self.lifecycle.profile.set(profile);
+        let _ = self.lifecycle.options.profile.set(profile);
     }
 
     /// Changes the roster, and returns the id of the member. Waits for a leader if there is none. Requires format

@@ -45,7 +45,7 @@ pub(crate) async fn keep_raised(lifecycle: Arc<Lifecycle>, running: Running, pro
 /// Logs once that the cluster is above the level at which this node should hold it. Stopping would undo nothing,
 /// and cost the cluster a member.
 pub(super) async fn report_passed_hold(lifecycle: Arc<Lifecycle>, running: Running) {
-    let Some(&held) = lifecycle.level_hold.get() else { return };
+    let Some(&held) = lifecycle.options.level_hold.get() else { return };
     if running.raft.watch_apply_progress().wait_until(|_| lifecycle.host.level() > held).await.is_ok() {
         tracing::warn!(
             "the format level cannot be held at {held}: the cluster is at level {} already, which older programs \
@@ -87,7 +87,7 @@ pub(crate) async fn holding(
     deadline: Instant,
 ) -> Vec<Hint> {
     let mut holding = Vec::new();
-    if lifecycle.level_hold.get().is_some() && lifecycle.level_allowed() < level {
+    if lifecycle.options.level_hold.get().is_some() && lifecycle.level_allowed() < level {
         holding.push(Hint { id: running.name.id, address: lifecycle.config.address().to_owned() });
     }
     for (member, answer) in supported(running, deadline).await {

@@ -41,9 +41,10 @@ async fn adjust(
     proposals: &Proposals,
     budgets: &mut BTreeMap<u64, HistoryBudget>,
 ) {
-    let limits = lifecycle.history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
+    let limits = lifecycle.options.history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
     // A leader without a setting keeps the size that an earlier one has set.
-    let has_set_size = lifecycle.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
+    let has_set_size =
+        lifecycle.options.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
     let mut wanted = None;
     if !has_set_size {
         ask_members(&lifecycle.runtime, running, budgets).await;

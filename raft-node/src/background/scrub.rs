@@ -59,7 +59,7 @@ pub(super) async fn keep_scrubbing(lifecycle: Arc<Lifecycle>) {
         if !lifecycle.pause(CHECK_INTERVAL).await {
             return;
         }
-        let interval = lifecycle.scrub_interval.lock().unwrap_or(INTERVAL_DEFAULT);
+        let interval = lifecycle.options.scrub_interval.lock().unwrap_or(INTERVAL_DEFAULT);
         // A pass that seems to be in the future proves nothing.
         let age =
             last.and_then(|pass| runtime.wall_ms().checked_sub(pass.begun_ms)).map(Duration::from_millis);

@@ -72,7 +72,7 @@ fn is_history_crowded(host: &AnyHost) -> bool {
 
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
 async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
-    if let Some(limits) = lifecycle.history.limits()
+    if let Some(limits) = lifecycle.options.history.limits()
         && lifecycle.host.level() >= LARGE_LEVEL
         && lifecycle.host.history_limits() != limits
     {

@@ -37,7 +37,7 @@ impl Lifecycle {
             is_joining: self.config.joining,
             settings: &self.settings,
             reports: state.reports.all(),
-            waited: now - self.started,
+            waited: now - self.start.at,
             is_searching: state.is_searching,
             has_given_up: state.has_given_up,
             raft,
@@ -80,7 +80,7 @@ impl Lifecycle {
         self.runtime.trace(|| format!("decision: {decision:?}"));
         let is_premature = matches!(decision, Decision::Wait(Wait::Premature { .. }));
         let is_disputed = is_premature || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
-        self.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
+        self.availability.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
         if let Some(home) =
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
         {
@@ -109,12 +109,12 @@ impl Lifecycle {
 
     /// Returns whether the node has decided to stop.
     pub(super) fn is_leaving(&self) -> bool {
-        self.is_withheld.load(Ordering::Relaxed) && is_final(&self.lock().decision)
+        self.availability.is_withheld.load(Ordering::Relaxed) && is_final(&self.lock().decision)
     }
 
     /// Returns whether the node holds clients back although it may have a quorum. See [`Wait::Premature`].
     pub(crate) fn is_premature(&self) -> bool {
-        self.is_withheld.load(Ordering::Relaxed)
+        self.availability.is_withheld.load(Ordering::Relaxed)
             && matches!(self.lock().decision, Decision::Wait(Wait::Premature { .. }))
     }
 

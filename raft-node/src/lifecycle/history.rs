@@ -39,7 +39,7 @@ impl Lifecycle {
         let room = above_reserve.map_or(0, |free| free.saturating_add(self.host.history_use().size));
         HistoryBudget {
             size_max: (room / ROOM_PER_SIZE).min(SIZE_MAX),
-            memory_max: self.history.memory_max.get().copied().unwrap_or(MEMORY_DEFAULT),
+            memory_max: self.options.history.memory_max.get().copied().unwrap_or(MEMORY_DEFAULT),
         }
     }
 }

@@ -73,7 +73,7 @@ impl Lifecycle {
             .as_ref()
             .filter(|known| identity.cluster.is_none() && known.token == self.settings.token);
         NodeInfo {
-            process: self.process,
+            process: self.start.process,
             token: self.settings.token.clone(),
             listed,
             is_restoring,
@@ -128,7 +128,7 @@ impl Lifecycle {
         let Some(began) = &identity.ancestry else { return true };
         let head = self.host.head();
         // After a crash, acknowledged writes may be only in the log.
-        let is_replaying = head.last_applied < self.log_end_at_start;
+        let is_replaying = head.last_applied < self.start.log_end;
         is_replaying || began.is_left(head.revision(), head.rows_hash)
     }
 

@@ -62,7 +62,7 @@ impl Lifecycle {
             let mut identity = unstored.unwrap_or_else(|| lifecycle.identity());
             change(&mut identity);
             if let Err(error) = lifecycle.store_identity(&identity).await {
-                if lifecycle.is_withheld.load(Ordering::Relaxed) {
+                if lifecycle.availability.is_withheld.load(Ordering::Relaxed) {
                     lifecycle.lock().unstored = Some(identity);
                 }
                 lifecycle.fail(error);

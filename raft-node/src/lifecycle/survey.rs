@@ -122,11 +122,11 @@ impl Lifecycle {
 
     /// Returns whether the node must hold clients back, because most listed members are no voters yet.
     pub(crate) fn lacks_majority(&self) -> bool {
-        if !self.lacks_majority.load(Ordering::Relaxed) {
+        if !self.availability.lacks_majority.load(Ordering::Relaxed) {
             return false;
         }
         let lacks = 2 * self.host.membership().voter_ids().count() <= self.config.members.len();
-        self.lacks_majority.fetch_and(lacks, Ordering::Relaxed);
+        self.availability.lacks_majority.fetch_and(lacks, Ordering::Relaxed);
         lacks
     }
 

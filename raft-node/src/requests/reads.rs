@@ -81,7 +81,7 @@ async fn await_applied(lifecycle: &Lifecycle, index: u64, deadline: Instant) -> 
     // A leader needs no other node to apply an entry.
     let follower = || lifecycle.running().filter(|running| !running.leads());
     let silent_at =
-        || follower().map(|_| lifecycle.freshness.led_at().unwrap_or(lifecycle.started) + SILENCE_MAX);
+        || follower().map(|_| lifecycle.freshness.led_at().unwrap_or(lifecycle.start.at) + SILENCE_MAX);
     let mut applied = pin!(lifecycle.host.wait_applied(index));
     loop {
         match runtime.timeout_at(silent_at().unwrap_or(deadline).min(deadline), applied.as_mut()).await {

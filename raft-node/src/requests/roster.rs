@@ -216,7 +216,7 @@ fn member(lifecycle: &Lifecycle, id: u64) -> Result<RosterMember, ChangeError> {
 
 /// Returns the profile that this node publishes. A node that was not given its address keeps its stored peer URLs.
 pub(crate) fn own_profile(lifecycle: &Lifecycle, running: &Running) -> Option<Profile> {
-    let mut profile = lifecycle.profile.get()?.clone();
+    let mut profile = lifecycle.options.profile.get()?.clone();
     if lifecycle.settings.is_address_guessed && !plant::DEFAULT_PUBLISHED.is_planted() {
         let (_, _, registry) = lifecycle.host.members();
         if let Some(stored) = registry.of_node(running.name.id).and_then(|own| own.published.as_ref()) {
