@@ -177,7 +177,7 @@ async fn report(lifecycle: Arc<Lifecycle>, running: Running) {
             lifecycle.runtime.trace(|| format!("{state:?} vote {vote} leader {leader:?}"));
             tracing::info!(?state, %vote, ?leader, "raft");
             if let Some(leader) = leader {
-                lifecycle.note_leader(vote.leader_id.term, leader);
+                lifecycle.findings.note_leader(vote.leader_id.term, leader, lifecycle.runtime.now());
             }
         }
         if roles.changed().await.is_err() {

@@ -243,7 +243,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the last leaders that this process has seen, oldest first.
     #[doc(hidden)]
     pub fn elections(&self) -> Vec<crate::status::Election> {
-        self.lifecycle.elections()
+        self.lifecycle.findings.elections(self.lifecycle.runtime.now())
     }
 
     /// Returns the address at which this node calls the member `id`.
@@ -367,7 +367,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the id of the leader if it refuses writes because its disk is full, and says so until `deadline`.
     #[doc(hidden)]
     pub async fn full_leader(&self, deadline: Instant) -> Option<u64> {
-        self.enter(full_leader(&self.lifecycle, deadline)).await
+        self.enter(full_leader(&self.lifecycle.space, self.lifecycle.running()?, deadline)).await
     }
 
     /// Gives the space of removed rows back to the file system, and returns when that is done. The node serves

@@ -184,7 +184,8 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
         Ok(shortage.map(|space| Shortage { free: space.free, reserve: space.reserve() }))
     });
     let methods = served.serve(methods, method::HISTORY_BUDGET, |_, called, ()| async move {
-        Ok(called.lifecycle.history_budget())
+        let Lifecycle { options, disk, host, .. } = &*called.lifecycle;
+        Ok(options.history.budget(disk, host))
     });
     let methods = served.serve(methods, method::WATCHED, |_, called, ()| async move {
         called.running.network.watched_at(called.header.from.id);

@@ -41,14 +41,15 @@ async fn adjust(
     proposals: &Proposals,
     budgets: &mut BTreeMap<u64, HistoryBudget>,
 ) {
-    let limits = lifecycle.options.history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
+    let history = &lifecycle.options.history;
+    let limits = history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
     // A leader without a setting keeps the size that an earlier one has set.
-    let has_set_size =
-        lifecycle.options.history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
+    let has_set_size = history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
     let mut wanted = None;
     if !has_set_size {
         ask_members(&lifecycle.runtime, running, budgets).await;
-        let budget = budgets.values().fold(lifecycle.history_budget(), |least, other| HistoryBudget {
+        let own = history.budget(&lifecycle.disk, &lifecycle.host);
+        let budget = budgets.values().fold(own, |least, other| HistoryBudget {
             size_max: least.size_max.min(other.size_max),
             memory_max: least.memory_max.min(other.memory_max),
         });

@@ -25,6 +25,23 @@ pub(crate) struct Findings {
 
 const ELECTIONS_MAX: usize = 5;
 
+impl Findings {
+    /// Records the leader of a term, unless it is known.
+    pub(crate) fn note_leader(&self, term: u64, leader: u64, now: Instant) {
+        let mut elections = self.elections.lock();
+        elections.entry(term).or_insert((leader, now));
+        if elections.len() > ELECTIONS_MAX {
+            elections.pop_first();
+        }
+    }
+
+    /// Returns the last leaders that this process has seen, oldest first.
+    pub(crate) fn elections(&self, now: Instant) -> Vec<Election> {
+        let elections = self.elections.lock();
+        elections.iter().map(|(&term, &(leader, at))| Election { term, leader, age: now - at }).collect()
+    }
+}
+
 impl Lifecycle {
     /// Returns the condition of this node, from memory.
     pub(crate) fn condition(&self) -> Condition {
@@ -39,21 +56,6 @@ impl Lifecycle {
             due_index: self.findings.due_index.load(Ordering::Relaxed),
             unreached_voters: self.findings.unreached_voters.lock().clone(),
         }
-    }
-
-    pub(crate) fn note_leader(&self, term: u64, leader: u64) {
-        let mut elections = self.findings.elections.lock();
-        elections.entry(term).or_insert_with(|| (leader, self.runtime.now()));
-        if elections.len() > ELECTIONS_MAX {
-            elections.pop_first();
-        }
-    }
-
-    /// Returns the last leaders that this process has seen, oldest first.
-    pub(crate) fn elections(&self) -> Vec<Election> {
-        let now = self.runtime.now();
-        let elections = self.findings.elections.lock();
-        elections.iter().map(|(&term, &(leader, at))| Election { term, leader, age: now - at }).collect()
     }
 
     /// Returns whether this node and a leader with a quorum hear each other.

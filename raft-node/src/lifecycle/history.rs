@@ -2,8 +2,9 @@
 
 use std::sync::OnceLock;
 
-use super::Lifecycle;
+use crate::disk::Disk;
 use crate::machine::HistoryLimits;
+use crate::state::any_machine::AnyHost;
 use crate::state::retention::HistoryBudget;
 
 /// Settings for the history. Only the first value of each counts.
@@ -30,16 +31,14 @@ impl HistorySettings {
     pub(crate) fn has_size(&self) -> bool {
         self.limits.get().is_some()
     }
-}
 
-impl Lifecycle {
     /// Returns the budget for the history that this node can afford now. It shrinks as the disk fills up.
-    pub(crate) fn history_budget(&self) -> HistoryBudget {
-        let above_reserve = self.disk.space().ok().and_then(|space| space.free.checked_sub(space.reserve()));
-        let room = above_reserve.map_or(0, |free| free.saturating_add(self.host.history_use().size));
+    pub(crate) fn budget(&self, disk: &Disk, host: &AnyHost) -> HistoryBudget {
+        let above_reserve = disk.space().ok().and_then(|space| space.free.checked_sub(space.reserve()));
+        let room = above_reserve.map_or(0, |free| free.saturating_add(host.history_use().size));
         HistoryBudget {
             size_max: (room / ROOM_PER_SIZE).min(SIZE_MAX),
-            memory_max: self.options.history.memory_max.get().copied().unwrap_or(MEMORY_DEFAULT),
+            memory_max: self.memory_max.get().copied().unwrap_or(MEMORY_DEFAULT),
         }
     }
 }

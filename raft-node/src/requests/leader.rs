@@ -33,8 +33,8 @@ pub(super) enum Route<'a> {
 }
 
 /// Returns the current destination of requests.
-pub(super) fn route(lifecycle: &Lifecycle) -> Route<'_> {
-    let Some(running) = lifecycle.running() else { return Route::Nowhere(NodeRefusal::NotMember) };
+pub(super) fn route(running: Option<&Running>) -> Route<'_> {
+    let Some(running) = running else { return Route::Nowhere(NodeRefusal::NotMember) };
     if running.leads() {
         return Route::Here(running);
     }

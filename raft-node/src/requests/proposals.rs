@@ -55,7 +55,7 @@ pub(crate) struct Proposals {
     timers: Timers,
     /// Maximum size of a command in bytes.
     body_size_max: usize,
-    host: AnyHost,
+    host: Arc<AnyHost>,
     log: LogStore,
     space: Arc<DiskSpace>,
     spans: Arc<Spans>,
@@ -71,19 +71,20 @@ pub(crate) struct Proposals {
 
 impl Proposals {
     pub(crate) fn new(lifecycle: Arc<Lifecycle>) -> Self {
+        let host = Arc::new(lifecycle.host.clone());
         Self {
             runtime: lifecycle.runtime.clone(),
             timers: lifecycle.config.timers.clone(),
             body_size_max: lifecycle.config.limits.body_size_max,
-            host: lifecycle.host.clone(),
             log: lifecycle.log.clone(),
             space: Arc::clone(&lifecycle.space),
             spans: Arc::clone(&lifecycle.spans),
             capacity: Capacity::new(lifecycle.runtime.clone(), lifecycle.config.limits.clone()),
             repeats: Repeats::default(),
-            entries: entries::batcher(&lifecycle),
+            entries: entries::batcher(&lifecycle.runtime, lifecycle.weak_running(), Arc::downgrade(&host)),
             forwards: forwards::batcher(&lifecycle.runtime, lifecycle.weak_running()),
             reads: read_index::batcher(&lifecycle),
+            host,
             lifecycle,
             closed: AtomicBool::new(false),
             places: Semaphore::new(FORWARDS_MAX),
@@ -336,7 +337,7 @@ impl Proposals {
     /// # Errors
     /// As [`Proposals::check_open`].
     pub(super) fn route(&self) -> Result<Route<'_>, NodeRefusal> {
-        self.check_open().map(|()| route(&self.lifecycle))
+        self.check_open().map(|()| route(self.lifecycle.running()))
     }
 
     fn admit(&self, command: &ClientCommand) -> Result<Admitted<'_>, NodeRefusal> {

@@ -88,7 +88,7 @@ async fn round(lifecycle: Weak<Lifecycle>, mut readers: Vec<Reader>) {
 
 /// Gets an index for the reads that have begun before this call.
 pub(super) async fn attempt(lifecycle: &Lifecycle, deadline: Instant) -> ReadIndex {
-    let (span, answer) = match route(lifecycle) {
+    let (span, answer) = match route(lifecycle.running()) {
         Route::Here(running) => {
             let span = lifecycle.spans.begin(|| TraceStep::Confirmed);
             (span, confirm(lifecycle, running, None, deadline).await)

@@ -7,9 +7,10 @@ use rpc_core::endpoint::Lane;
 use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Instant;
 
-use crate::lifecycle::{Lifecycle, Running};
+use crate::lifecycle::Running;
 use crate::network::messages::Shortage;
 use crate::network::method;
+use crate::storage::space::DiskSpace;
 
 /// Disk of another member, as it reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +46,9 @@ pub(crate) async fn disks_of(
 }
 
 /// Returns the id of the leader if its disk is full. Another node than this one must say so until `deadline`.
-pub(crate) async fn full_leader(lifecycle: &Lifecycle, deadline: Instant) -> Option<u64> {
-    let running = lifecycle.running()?;
+pub(crate) async fn full_leader(space: &DiskSpace, running: &Running, deadline: Instant) -> Option<u64> {
     if running.leads() {
-        return lifecycle.space.check().then_some(running.name.id);
+        return space.check().then_some(running.name.id);
     }
     let leader = running.leader()?.name.id;
     let disk = disks_of(running, [leader], deadline).await.remove(&leader)?;

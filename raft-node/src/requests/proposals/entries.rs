@@ -1,17 +1,18 @@
 //! Hands entries to openraft. Each append costs the nodes a sync and some messages, however few entries it has, so
 //! concurrent entries are handed over together.
 
-use std::sync::{Arc, Weak};
+use std::sync::{OnceLock, Weak};
 
 use bytes::Bytes;
 use openraft::alias::{OneshotReceiverOf, WriteResponderOf};
 use openraft::errors::Fatal;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
+use rpc_core::runtime::Runtime;
 use tokio::sync::oneshot;
 
 use super::capacity::LARGE_SIZE_MIN;
-use crate::lifecycle::{Lifecycle, Running};
+use crate::lifecycle::Running;
 use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
 use crate::state::any_machine::AnyHost;
 use crate::types::{Proposal, TypeConfig};
@@ -28,10 +29,14 @@ pub(super) struct Entry {
     responder: WriteResponderOf<TypeConfig>,
 }
 
-pub(super) fn batcher(lifecycle: &Arc<Lifecycle>) -> Batcher<Entry> {
-    let weak = Arc::downgrade(lifecycle);
-    Batcher::start(&lifecycle.runtime, "entries", ROUNDS_MAX, move |entries| {
-        Box::pin(round(weak.clone(), entries))
+/// Starts the batcher. Its task has only weak references, so that it does not keep the node's disk open.
+pub(super) fn batcher(
+    runtime: &Runtime,
+    running: Weak<OnceLock<Running>>,
+    host: Weak<AnyHost>,
+) -> Batcher<Entry> {
+    Batcher::start(runtime, "entries", ROUNDS_MAX, move |entries| {
+        Box::pin(round(running.clone(), host.clone(), entries))
     })
 }
 
@@ -52,14 +57,15 @@ pub(super) async fn propose(
     result
 }
 
-async fn round(lifecycle: Weak<Lifecycle>, entries: Vec<Entry>) {
-    let Some(lifecycle) = lifecycle.upgrade() else { return };
-    let Some(running) = lifecycle.running() else { return };
+async fn round(running: Weak<OnceLock<Running>>, host: Weak<AnyHost>, entries: Vec<Entry>) {
+    let Some(host) = host.upgrade() else { return };
+    let Some(running) = running.upgrade() else { return };
+    let Some(running) = running.get() else { return };
     let is_loaded = entries.len() >= LOADED_COUNT;
     hand_over(running, entries).await;
     // Only a batch that fills needs to know the end of this one, which takes another request to openraft.
     if is_loaded {
-        let _ = lifecycle.runtime.timeout(FILLING_TIME_MAX, await_applied(&lifecycle.host, running)).await;
+        let _ = running.network.runtime.timeout(FILLING_TIME_MAX, await_applied(&host, running)).await;
     }
 }
 
