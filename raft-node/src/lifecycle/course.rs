@@ -77,7 +77,7 @@ impl Lifecycle {
             state.is_launching |= matches!(decision, Decision::Found(_) | Decision::Resume);
             state.decision = decision.clone();
         }
-        self.runtime.trace(|| format!("decision: {decision:?}"));
+        self.runtime.trace(|| trace_line(&decision));
         let is_premature = matches!(decision, Decision::Wait(Wait::Premature { .. }));
         let is_disputed = is_premature || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
         self.availability.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
@@ -221,6 +221,17 @@ impl Lifecycle {
         if let Err(error) = self.host.save().and(self.log.sync().await) {
             tracing::warn!(%error, "the state could not be saved");
         }
+    }
+}
+
+/// Returns the line of a decision in the trace of a simulation.
+fn trace_line(decision: &Decision) -> String {
+    match decision {
+        // The trace keeps the former name of this variant, so that a seed has the same trace as before.
+        Decision::Wait(Wait::Premature { address, cluster }) => {
+            format!("decision: Wait(Upstart {{ address: {address:?}, cluster: {cluster} }})")
+        }
+        _ => format!("decision: {decision:?}"),
     }
 }
 
