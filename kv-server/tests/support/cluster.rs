@@ -26,6 +26,8 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use rpc_core::sim::{OBSERVER, World, sweep};
 
+use crate::support::poll;
+
 pub(crate) const ALL: [u64; 3] = [1, 2, 3];
 /// Time limit of any operation, in virtual time.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
@@ -276,16 +278,7 @@ impl Cluster {
         what: &str,
         check: impl Fn() -> F,
     ) -> T {
-        let checking = async {
-            loop {
-                if let Some(found) = check().await {
-                    return found;
-                }
-                self.clock.sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let found = self.clock.timeout(DEADLINE, checking).await;
-        found.unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {what}"))
+        poll::eventually(&self.clock, DEADLINE, what, check).await
     }
 
     /// Waits until all of `nodes` are ready and report the same leader, which is one of them. Returns its id.

@@ -19,6 +19,7 @@ pub(crate) mod load;
 #[cfg(feature = "http")]
 pub(crate) mod metrics;
 pub(crate) mod operations;
+mod poll;
 pub(crate) mod port;
 pub(crate) mod process;
 pub(crate) mod readiness;

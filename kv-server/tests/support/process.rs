@@ -19,6 +19,8 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader, Lines};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 
+use crate::support::poll;
+
 /// Time limit of any operation. It is much longer than needed, so that only a hang fails.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 /// Time limit of one call.
@@ -158,16 +160,7 @@ impl Client {
         what: &str,
         check: impl Fn() -> F,
     ) -> T {
-        let checking = async {
-            loop {
-                if let Some(found) = check().await {
-                    return found;
-                }
-                self.runtime.sleep(Duration::from_millis(20)).await;
-            }
-        };
-        let found = self.runtime.timeout(DEADLINE, checking).await;
-        found.unwrap_or_else(|_| panic!("not within {DEADLINE:?}: {what}"))
+        poll::eventually(&self.runtime, DEADLINE, what, check).await
     }
 
     /// Returns a client of the client library for the nodes at `ports`.
