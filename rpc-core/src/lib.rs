@@ -88,6 +88,8 @@ pub use rpc_core_transport::{conn, endpoint, plant, security, wire};
 pub mod driver {
     #[doc(inline)]
     pub use rpc_core_extras::{key_file, shell, text_file};
+    #[doc(hidden)]
+    pub use rpc_core_runtime::driver::Probe;
     #[doc(inline)]
     pub use rpc_core_runtime::driver::{
         DatagramSocket, can_reach, canonical, fault, names, system, udp, usage,

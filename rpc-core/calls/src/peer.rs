@@ -13,24 +13,30 @@ mod doorbell;
 mod driver;
 mod drops;
 mod mounts;
+mod name;
 mod open;
+mod path_error;
+mod paths;
 mod peers;
+mod rerouting;
 mod restores;
 mod roster;
 mod serving;
 mod sessions;
+mod sockets;
 mod state;
 mod waiting;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rpc_core_runtime::Runtime;
 use rpc_core_runtime::driver::{DatagramSocket, canonical};
-use rpc_core_transport::endpoint::{self, Endpoint};
+use rpc_core_runtime::{Instant, Runtime};
+use rpc_core_transport::endpoint::{self, ConnId, Endpoint};
 use rpc_core_transport::security::Security;
 use rpc_core_transport::wire::close;
 use tokio::sync::Notify;
@@ -38,9 +44,13 @@ use tokio::sync::Notify;
 use self::channel::{Link, Target};
 use self::doorbell::Doorbell;
 pub use self::mounts::Mounts;
+use self::name::Name;
+#[doc(hidden)]
+pub use self::path_error::PathError;
 use self::peers::OnConnect;
 pub use self::roster::{EVENTS_MAX, PeerEvent, PeerEvents, PeerInfo};
-use self::state::State;
+use self::sockets::{OpenSocket, Sockets};
+use self::state::{OnReturnPath, State};
 use crate::rpc::envelope::Space;
 use crate::rpc::interceptor::Interceptor;
 use crate::rpc::limits::GateSnapshot;
@@ -107,6 +117,8 @@ impl Peer {
             policy: Policy::default(),
             interceptors: Vec::new(),
             spin: Duration::ZERO,
+            open_socket: None,
+            on_return_path: None,
         }
     }
 
@@ -130,11 +142,39 @@ impl Peer {
         Remote::with_root(Arc::new(link), self.inner.root.clone())
     }
 
-    /// Returns the peer at `address` as the only remote of this peer, which is closed when the last clone of
+    /// As [`Peer::remote`]. While `address` is silent, calls take the connection `back` instead. The caller must know that
+    /// the same peer has opened it.
+    #[doc(hidden)]
+    pub fn remote_or_back(&self, address: SocketAddr, back: ConnId) -> Remote {
+        let target = Target::Either { address: canonical(address), back };
+        Remote::with_root(Arc::new(Link::new(Arc::clone(&self.inner), target)), self.inner.root.clone())
+    }
+
+    /// Returns why calls to `address` have got no answer lately, if that is known.
+    #[doc(hidden)]
+    pub fn path_error(&self, address: SocketAddr) -> Option<PathError> {
+        self.inner.lock().paths.error(self.inner.runtime.now(), canonical(address)).cloned()
+    }
+
+    /// Returns the addresses at which calls have got no answer lately.
+    #[doc(hidden)]
+    pub fn silent_addresses(&self) -> Vec<SocketAddr> {
+        self.inner.lock().paths.outages().collect()
+    }
+
+    /// Returns the client id of the process that answers calls to `address`, and when it was last heard.
+    #[doc(hidden)]
+    pub fn process_at(&self, address: SocketAddr) -> Option<(u128, Instant)> {
+        let state = self.inner.lock();
+        let info = state.endpoint.connection(*state.outgoing.get(&canonical(address))?)?;
+        info.established.then_some((info.client_id, info.heard))
+    }
+
+    /// Returns the peer behind `name` as the only remote of this peer, which is closed when the last clone of
     /// the remote is dropped.
-    fn into_remote(self, address: SocketAddr) -> Remote {
+    fn into_remote(self, name: Name) -> Remote {
         let root = self.inner.root.clone();
-        let link = Link::new(Arc::clone(&self.inner), Target::Address(address)).owning(self);
+        let link = Link::new(Arc::clone(&self.inner), Target::Address(name.address())).owning(self, name);
         Remote::with_root(Arc::new(link), root)
     }
 
@@ -246,6 +286,8 @@ pub struct Builder {
     interceptors: Vec<Arc<dyn Interceptor>>,
     security: Option<Security>,
     spin: Duration,
+    open_socket: Option<OpenSocket>,
+    on_return_path: Option<OnReturnPath>,
 }
 
 impl Builder {
@@ -361,6 +403,27 @@ impl Builder {
         self
     }
 
+    /// Lets the peer call a silent address from a new source port, on a socket from `open`. Only for a peer that nobody
+    /// connects to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn free_ports<S: DatagramSocket>(
+        mut self,
+        open: impl Fn() -> io::Result<S> + Send + Sync + 'static,
+    ) -> Self {
+        self.open_socket = Some(Box::new(move || Ok(Box::new(open()?))));
+        self
+    }
+
+    /// Sets a function that is told the two addresses of a peer before [`Peer::remote_or_back`] uses the second one. It must
+    /// not use this peer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_return_path(mut self, hook: impl Fn(SocketAddr, SocketAddr) + Send + Sync + 'static) -> Self {
+        self.on_return_path = Some(Box::new(hook));
+        self
+    }
+
     /// Starts the peer on `socket`.
     ///
     /// # Errors
@@ -392,6 +455,8 @@ impl Builder {
             spin,
             mut policy,
             interceptors,
+            open_socket,
+            on_return_path,
             ..
         } = self;
         policy.interceptors = interceptors.into();
@@ -413,6 +478,7 @@ impl Builder {
             state: Mutex::new(State::new(
                 endpoint,
                 Table::default().with(&services)?.with(&reserved::services())?,
+                on_return_path,
             )),
             doorbell: Doorbell::default(),
             quiet: Notify::new(),
@@ -423,7 +489,7 @@ impl Builder {
             let methods = move || described.lock().methods.catalogue();
             peer.services().merge(describe::services(methods))?;
         }
-        runtime.spawn("peer driver", driver::run(driver::Driven(inner), socket));
+        runtime.spawn("peer driver", driver::run(driver::Driven(inner), Sockets::new(socket, open_socket)));
         Ok(peer)
     }
 }

@@ -18,6 +18,10 @@ pub mod usage;
 
 pub use self::datagram::{Datagram, Ecn, Transmit};
 
+/// Sends an empty datagram to one address, which ignores it. Fails if the network has refused that one or an earlier one.
+#[doc(hidden)]
+pub type Probe = Box<dyn FnMut() -> io::Result<()> + Send>;
+
 /// Socket for datagrams.
 pub trait DatagramSocket: Send + Sync + 'static {
     /// Returns the address to which the socket is bound.
@@ -48,6 +52,23 @@ pub trait DatagramSocket: Send + Sync + 'static {
     /// network.
     fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()>;
 
+    /// As [`DatagramSocket::poll_send`], but fails if no datagram can be sent to that destination.
+    #[doc(hidden)]
+    fn poll_try_send(
+        &self,
+        cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
+        self.poll_send(cx, transmit, contents).map(Ok)
+    }
+
+    /// Returns a probe for the path to `remote`, if the socket has such.
+    #[doc(hidden)]
+    fn probe(&self, _remote: SocketAddr) -> Option<Probe> {
+        None
+    }
+
     /// Returns the maximum number of segments per send.
     fn segments_max(&self) -> usize;
 }
@@ -71,6 +92,19 @@ impl DatagramSocket for Box<dyn DatagramSocket> {
 
     fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
         (**self).poll_send(cx, transmit, contents)
+    }
+
+    fn poll_try_send(
+        &self,
+        cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
+        (**self).poll_try_send(cx, transmit, contents)
+    }
+
+    fn probe(&self, remote: SocketAddr) -> Option<Probe> {
+        (**self).probe(remote)
     }
 
     fn segments_max(&self) -> usize {

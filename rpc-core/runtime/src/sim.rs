@@ -11,12 +11,14 @@ mod arrival;
 mod capacity;
 mod clock;
 mod executor;
+mod middleboxes;
 mod network;
 mod step_limit;
 #[doc(hidden)]
 pub mod sweep;
 mod trace;
 
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Waker;
@@ -25,6 +27,8 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 
 pub use self::capacity::{Capacity, CapacityHits};
+#[doc(hidden)]
+pub use self::middleboxes::MiddleboxHits;
 pub use self::network::SimSocket;
 pub use self::trace::TraceLine;
 
@@ -213,6 +217,19 @@ impl World {
         SimSocket::new(Arc::clone(&self.shared), node, generation, address)
     }
 
+    /// Returns a function that opens sockets on free ports of `node`. It does not keep the world alive.
+    #[doc(hidden)]
+    pub fn free_ports(&self, node: NodeNumber) -> impl Fn() -> io::Result<SimSocket> + Send + Sync + use<> {
+        let shared = Arc::clone(&self.shared);
+        move || {
+            let mut state = shared.lock();
+            let generation = state.executor.generation(node).ok_or(io::ErrorKind::NetworkDown)?;
+            let address = state.network.free_address();
+            state.network.open(node, address);
+            Ok(SimSocket::new(Arc::clone(&shared), node, generation, address))
+        }
+    }
+
     /// Sets the policy of all links without a separate one.
     pub fn set_default_link(&self, policy: LinkPolicy) {
         self.shared.lock().network.default = policy;
@@ -248,6 +265,34 @@ impl World {
     /// datagrams to its earlier addresses are lost. The socket itself does not notice.
     pub fn rebind(&self, address: SocketAddr, outside: SocketAddr) {
         self.shared.lock().network.translate(address, outside);
+    }
+
+    /// Treats `address` as a virtual one, and moves its socket to a new machine behind it, as when a container is recreated.
+    /// Whoever has sent there within 30 s has a stale NAT entry, until that socket pauses for as long. The socket's own
+    /// datagrams come from the address of the new machine, unless they answer a flow to the virtual one.
+    #[doc(hidden)]
+    pub fn recreate_behind_nat(&self, address: SocketAddr) {
+        let mut state = self.shared.lock();
+        let now = state.executor.now();
+        state.network.middleboxes.recreate(now, address);
+    }
+
+    /// Sets the nodes whose network cards drop every batch of datagrams.
+    #[doc(hidden)]
+    pub fn drop_batches(&self, nodes: impl IntoIterator<Item = NodeNumber>) {
+        self.shared.lock().network.middleboxes.dropping_batches = nodes.into_iter().collect();
+    }
+
+    /// Sets the nodes whose sends fail, as under a rule of the local firewall.
+    #[doc(hidden)]
+    pub fn fail_sends(&self, nodes: impl IntoIterator<Item = NodeNumber>) {
+        self.shared.lock().network.middleboxes.failing_sends = nodes.into_iter().collect();
+    }
+
+    /// Returns the effects of the three methods above so far.
+    #[doc(hidden)]
+    pub fn middlebox_hits(&self) -> MiddleboxHits {
+        self.shared.lock().network.middleboxes.hits
     }
 
     /// Returns the number of datagrams that link faults have hit so far.

@@ -11,6 +11,7 @@
 //! | probe (`recovery`) | no acknowledgement arrived for a probe timeout |
 //! | pacing (`pacer`) | the next packet may be sent |
 //! | path (`path`) | a new address of the peer must be challenged again, or is given up |
+//! | silence (`silence`) | an answer is overdue, which the owner of the socket is told |
 //! | keep-alive | a peer with open calls has been silent, and must be sent a PING |
 //! | reset | the peer stayed silent after a stateless reset |
 //! | idle | the peer has been silent for the idle timeout |
@@ -22,6 +23,7 @@
 //! and `callee` calls. `incoming` and `outgoing` connect them where packets are read and written.
 
 mod acks;
+mod batching;
 pub(crate) mod budget;
 mod callee;
 mod caller;
@@ -41,6 +43,7 @@ mod path;
 mod ranges;
 mod recovery;
 mod sent;
+mod silence;
 #[doc(hidden)]
 pub mod table;
 
@@ -55,6 +58,8 @@ pub use rpc_core_runtime::driver::Datagram;
 pub use self::config::Config;
 pub use self::counters::Counters;
 pub use self::event::{CallId, ConnId, ConnectionInfo, Event, LostReason, Request, SendError};
+#[doc(hidden)]
+pub use self::silence::{PathNews, PathNotice};
 pub use crate::wire::{Ecn, Form, Lane};
 
 use self::acks::Received;
@@ -68,6 +73,7 @@ use self::outbox::{Clock, Head, Outbox};
 use self::path::NewPath;
 use self::recovery::{Fired, Recovery};
 use self::sent::{Key, SentFrame};
+use self::silence::Silence;
 use crate::security::{Handshake, Identity, KeyId, KeySet, Pending, Security};
 use crate::wire::packet::SHORT_OVERHEAD;
 use crate::wire::seal::{Keys, TAG_SIZE};
@@ -82,6 +88,7 @@ pub(crate) struct Cx<'a> {
     pub(crate) securities: &'a KeySet<Security>,
     pub(crate) counters: &'a mut Counters,
     pub(crate) events: &'a mut VecDeque<Event>,
+    pub(crate) notices: &'a mut VecDeque<PathNotice>,
     pub(crate) random: &'a mut (dyn FnMut() -> u64 + Send),
     pub(crate) budget: &'a mut Budget,
 }
@@ -131,6 +138,7 @@ pub(crate) struct Conn {
     holdup: HoldUp,
     /// When the last valid packet arrived.
     pub(crate) heard: Instant,
+    silence: Silence,
     /// Sends keep-alives and detects a lost peer even if no call is open.
     keep: bool,
     /// The peer was asked to make its next call on a new connection.
@@ -320,6 +328,7 @@ impl Conn {
             callee: Callee::new(!initiator, calls_max),
             holdup: HoldUp::new(now),
             heard: now,
+            silence: Silence::default(),
             keep: false,
             leaving: false,
             busy: false,
@@ -545,7 +554,7 @@ impl Conn {
     /// Returns when [`Conn::on_timeout`] must be called.
     pub(crate) fn timeout(&self, config: &Config) -> Option<Instant> {
         match &self.phase {
-            Phase::Connecting { next, deadline, .. } => Some(*next.min(deadline)),
+            Phase::Connecting { next, deadline, .. } => self.silence_timeout().min(Some(*next.min(deadline))),
             Phase::Accepting { deadline, .. } => Some(*deadline),
             Phase::Closing { until, .. } | Phase::Ended { until } => Some(*until),
             Phase::Gone => None,
@@ -559,6 +568,7 @@ impl Conn {
                 consider(self.new_path.as_ref().and_then(NewPath::timeout));
                 consider(self.third.as_ref().map(|third| third.next.min(third.deadline)));
                 consider(self.doubted_until);
+                consider(self.silence_timeout());
                 Some(next)
             }
         }
@@ -572,6 +582,7 @@ impl Conn {
                     Some(supported) => LostReason::Version { supported },
                     None => LostReason::SetupTimeout { encrypted: cx.securities.newest().is_encrypted() },
                 };
+                self.report(cx, PathNews::Silent { may_move: true });
                 self.end(cx, reason, None);
             }
             Phase::Connecting { attempt, due, next, backoff, .. } => {
@@ -582,6 +593,7 @@ impl Conn {
                     *backoff = (*backoff * SETUP_BACKOFF_FACTOR).min(SETUP_BACKOFF_MAX);
                     *next = now + *backoff;
                 }
+                self.on_silence_timeout(cx);
             }
             Phase::Accepting { deadline: until, .. }
             | Phase::Closing { until, .. }
@@ -610,11 +622,14 @@ impl Conn {
             }
             third.on_timeout(now);
         }
+        self.on_silence_timeout(cx);
         self.received.on_timeout(now);
+        let had_failed = self.recovery.batching.has_failed();
         let mut frames = std::mem::take(&mut self.lost);
         let (fired, lost) = self.recovery.on_timeout(now, &mut self.mtu, &mut frames);
         cx.counters.packets_lost += lost;
         cx.counters.pto_expired += u64::from(fired == Fired::Pto);
+        self.report_batches(cx, had_failed);
         self.on_mtu_changed(cx);
         self.send_again(cx, &mut frames);
         self.lost = frames;
@@ -671,6 +686,7 @@ impl Conn {
     fn establish(&mut self, cx: &mut Cx<'_>) {
         self.phase = Phase::Open;
         self.heard = cx.now;
+        self.on_answered(cx);
         let Some(peer) = &self.peer else { return };
         self.recovery.peer_ack_delay = peer.ack_delay_max;
         self.recovery.patient = peer.patience;
@@ -737,6 +753,14 @@ impl Conn {
         self.caller.clear();
         self.callee.clear();
         self.cancels_due.clear();
+    }
+
+    /// Reports a path that loses batches, at the moment when that becomes certain.
+    fn report_batches(&self, cx: &mut Cx<'_>, had_failed: bool) {
+        if self.recovery.batching.has_failed() && !had_failed {
+            cx.counters.batching_failed += 1;
+            self.report(cx, PathNews::BatchesLost);
+        }
     }
 
     /// Applies the datagram size that the path is known to carry.

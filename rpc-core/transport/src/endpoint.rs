@@ -32,6 +32,8 @@ pub use crate::conn::{
     SendError,
 };
 use crate::conn::{Conn, Cx};
+#[doc(hidden)]
+pub use crate::conn::{PathNews, PathNotice};
 use crate::security::{CookieKey, KeyId, Security};
 use crate::wire::SETUP_DATAGRAM_SIZE;
 use crate::wire::packet::{Header, HeaderError};
@@ -76,6 +78,7 @@ pub struct Endpoint {
     resets: setup::ResetBudget,
     draining: bool,
     events: VecDeque<Event>,
+    notices: VecDeque<PathNotice>,
     counters: Counters,
     budget: Budget,
 }
@@ -152,6 +155,7 @@ macro_rules! cx {
             securities: &$endpoint.keys.securities,
             counters: &mut $endpoint.counters,
             events: &mut $endpoint.events,
+            notices: &mut $endpoint.notices,
             random: &mut *$endpoint.random,
             budget: &mut $endpoint.budget,
         }
@@ -196,6 +200,7 @@ impl Endpoint {
             resets: setup::ResetBudget::default(),
             draining: false,
             events: VecDeque::new(),
+            notices: VecDeque::new(),
             counters: Counters::default(),
         }
     }
@@ -278,6 +283,7 @@ impl Endpoint {
             let mut cx = cx!(self, now);
             let (mut count, mut first_size) = (0, 0);
             let (mut destination, mut ecn) = (slot.conn.remote, Ecn::NotEct);
+            let segments_max = if slot.conn.may_batch(now) { segments_max } else { 1 };
             while count < segments_max.max(1) {
                 // Another datagram of the size of the first must fit after this one.
                 let room = buf.len() + 2 * first_size.max(SETUP_DATAGRAM_SIZE) <= TRANSMIT_SIZE_MAX;
@@ -300,6 +306,9 @@ impl Endpoint {
                 // The next change of the connection makes it ready again.
                 slot.arm(now, id, &self.config, &mut self.timers);
                 continue;
+            }
+            if count > 1 {
+                slot.conn.on_batch(count);
             }
             slot.conn.bytes_sent += buf.len() as u64;
             slot.make_ready(id, &mut self.ready);
@@ -338,6 +347,32 @@ impl Endpoint {
     #[inline]
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
+    }
+
+    /// Returns the next news about a path, oldest first.
+    #[doc(hidden)]
+    #[inline]
+    pub fn poll_notice(&mut self) -> Option<PathNotice> {
+        self.notices.pop_front()
+    }
+
+    /// Notes that the packets of a connection are sent from another address from now on. The peer is told at once.
+    #[doc(hidden)]
+    pub fn on_moved(&mut self, now: Instant, conn: ConnId) {
+        self.counters.ports_changed += 1;
+        self.with(now, conn, |conn, _| conn.on_moved());
+    }
+
+    /// Counts a [`Transmit`] that the socket has refused.
+    #[doc(hidden)]
+    pub fn count_failed_send(&mut self) {
+        self.counters.sends_failed += 1;
+    }
+
+    /// Returns whether a connection is open for calls, and its peer answers.
+    #[doc(hidden)]
+    pub fn takes_calls(&self, conn: ConnId) -> bool {
+        self.conns.get(&conn.0).is_some_and(|slot| slot.conn.takes_calls())
     }
 
     /// Returns the number of events that [`Endpoint::poll_event`] has.

@@ -62,6 +62,17 @@ pub(crate) const CHECKSUM_IGNORED: Bug =
     Bug::new("checksum-ignored", "without encryption, a packet is taken whatever its checksum says");
 pub(crate) const ANSWER_MISMATCHED: Bug =
     Bug::new("answer-mismatched", "an answer that comes late is given to the oldest call that is open");
+/// Bugs that only middleboxes reveal.
+#[doc(hidden)]
+pub const PATH_BUGS: [Bug; 3] = [BATCHES_FOR_EVER, NO_RETURN_PATH, PORT_FOR_EVER];
+pub(crate) const BATCHES_FOR_EVER: Bug =
+    Bug::new("batches-for-ever", "datagrams are sent in batches even if no batch arrives");
+#[doc(hidden)]
+pub const NO_RETURN_PATH: Bug =
+    Bug::new("no-return-path", "a member is only called at its address, although its own calls arrive");
+#[doc(hidden)]
+pub const PORT_FOR_EVER: Bug =
+    Bug::new("port-for-ever", "a client keeps its source port when a node is silent");
 /// Bug that only copies of a process reveal.
 #[doc(hidden)]
 pub const ANSWER_OF_COPY: Bug =

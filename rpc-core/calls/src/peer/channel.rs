@@ -11,6 +11,8 @@ use rpc_core_transport::endpoint::{ConnId, Form, LostReason, Request, SendError}
 use rpc_core_transport::plant;
 use rpc_core_transport::wire::{close, status};
 
+use super::name::Name;
+use super::path_error::PathError;
 use super::state::State;
 use super::waiting::Ended;
 use super::{Inner, Peer};
@@ -34,12 +36,15 @@ pub(super) struct Link {
     is_copy_safe: bool,
 }
 
-/// Peer that is closed when it is dropped.
-struct Owned(Peer);
+/// Peer that is closed when it is dropped, with the name of its only remote.
+struct Owned {
+    peer: Peer,
+    name: Arc<Name>,
+}
 
 impl Drop for Owned {
     fn drop(&mut self) {
-        self.0.begin_close();
+        self.peer.begin_close();
     }
 }
 
@@ -52,9 +57,13 @@ impl Link {
         Self { is_copy_safe: true, ..self }
     }
 
-    /// Keeps `peer` running as long as this link and its calls exist.
-    pub(super) fn owning(self, peer: Peer) -> Self {
-        Self { owned: Some(Arc::new(Owned(peer))), ..self }
+    /// Keeps `peer` running as long as this link and its calls exist. They follow `name` to other addresses.
+    pub(super) fn owning(self, peer: Peer, name: Name) -> Self {
+        Self { owned: Some(Arc::new(Owned { peer, name: Arc::new(name) })), ..self }
+    }
+
+    fn target(&self) -> Target {
+        self.owned.as_ref().map_or(self.target, |owned| Target::Address(owned.name.address()))
     }
 }
 
@@ -63,6 +72,8 @@ impl Link {
 pub(super) enum Target {
     /// The connection that this side opens, and opens again when it is lost.
     Address(SocketAddr),
+    /// As [`Target::Address`], but while that is silent, the connection that the same peer has opened.
+    Either { address: SocketAddr, back: ConnId },
     /// The connection on which a call arrived. When it is lost, the caller can no longer be reached.
     Connection { conn: ConnId, address: SocketAddr },
 }
@@ -70,7 +81,9 @@ pub(super) enum Target {
 impl Target {
     const fn address(self) -> SocketAddr {
         match self {
-            Self::Address(address) | Self::Connection { address, .. } => address,
+            Self::Address(address) | Self::Either { address, .. } | Self::Connection { address, .. } => {
+                address
+            }
         }
     }
 }
@@ -94,6 +107,7 @@ impl Channel for Link {
         let answer = self.read(ended, request, ticket);
         if matches!(answer, Err(Failure::Rpc(_))) {
             take_back(ticket);
+            self.doubt_name();
         }
         Poll::Ready(answer)
     }
@@ -109,7 +123,14 @@ impl Channel for Link {
     }
 
     fn address(&self) -> SocketAddr {
-        self.target.address()
+        self.target().address()
+    }
+
+    fn connection(&self) -> Option<ConnId> {
+        match self.target {
+            Target::Connection { conn, .. } => Some(conn),
+            Target::Address(_) | Target::Either { .. } => None,
+        }
     }
 
     fn runtime(&self) -> &Runtime {
@@ -134,10 +155,7 @@ impl Channel for Link {
     }
 
     fn carrier(&self, connection: Option<ConnId>) -> Option<Carrier> {
-        let conn = match self.target {
-            Target::Connection { conn, .. } => conn,
-            Target::Address(_) => connection?,
-        };
+        let conn = self.connection().or(connection)?;
         Some(self.inner.lock().session(&self.inner, conn)?.carrier())
     }
 }
@@ -152,7 +170,7 @@ impl Link {
         }
         let (inner, meta) = (&self.inner, request.meta.as_deref());
         let compress = request.compress.unwrap_or(inner.policy.compress);
-        let compress = compress && peer_inflates(inner, self.target, now)?;
+        let compress = compress && peer_inflates(inner, self.target(), now)?;
         let (form, body) = envelope::pack(meta, request.body.clone(), compress)?;
         let tag = self.is_copy_safe.then(|| CallTag::new(inner.runtime.nonce(), form, &body));
         let (form, body) = match tag {
@@ -164,7 +182,7 @@ impl Link {
         if self.is_copy_safe && state.end_if_restored(&inner.runtime, inner.runtime.now()) {
             inner.doorbell.ring();
         }
-        let conn = state.connection_to(self.target, now)?;
+        let conn = state.connection_to(self.target(), now)?;
         if self.is_copy_safe {
             let State { restores, endpoint, .. } = &mut *state;
             restores.watch(conn, endpoint, &inner.runtime, now);
@@ -202,9 +220,12 @@ impl Link {
                 Ok(Reply { body, came_by: Some((ticket.conn, ticket.call)) })
             }
             Ended::Lost { reason, sent } => {
-                let message = match reason {
-                    LostReason::SetupTimeout { encrypted } => {
-                        format!("no answer from {address}: {}", LostReason::no_answer_hint(encrypted))
+                let message = match (&reason, self.path_error()) {
+                    (LostReason::SetupTimeout { .. } | LostReason::Timeout, Some(cause)) => {
+                        format!("no answer from {address}: {cause}")
+                    }
+                    (LostReason::SetupTimeout { encrypted }, None) => {
+                        format!("no answer from {address}: {}", LostReason::no_answer_hint(*encrypted))
                     }
                     _ => format!("connection to {address} lost: {reason}"),
                 };
@@ -216,7 +237,9 @@ impl Link {
                 })
             }
             Ended::TimedOut { sent } => {
-                let why = self.setup_hint(ticket.conn);
+                let why = self
+                    .path_error()
+                    .map_or_else(|| self.setup_hint(ticket.conn), |cause| format!(": {cause}"));
                 let message = format!("no answer from {address} within the deadline{why}");
                 Err(RpcError::new(Code::Timeout, unanswered(sent), message).into())
             }
@@ -224,6 +247,19 @@ impl Link {
                 Err(RpcError::new(Code::Cancelled, CallOutcome::Unknown, "this peer was closed").into())
             }
         }
+    }
+
+    /// Has the name looked up again, if there is one and its address is silent.
+    fn doubt_name(&self) {
+        if let Some(owned) = &self.owned
+            && self.inner.lock().paths.has_outage(owned.name.address())
+        {
+            owned.name.on_silence(&self.inner.runtime);
+        }
+    }
+
+    fn path_error(&self) -> Option<PathError> {
+        self.inner.lock().paths.error(self.inner.runtime.now(), self.address()).cloned()
     }
 
     /// Returns a hint for a missing answer, if the setup exchange is not complete.
@@ -324,19 +360,15 @@ impl State {
     /// Returns the connection to `target`; opens one if there is none.
     fn connection_to(&mut self, target: Target, now: Instant) -> Result<ConnId, RpcError> {
         // Calls back belong to calls of the peer, which may still complete during a drain.
-        if self.closing || (self.draining && matches!(target, Target::Address(_))) {
+        if self.closing || (self.draining && !matches!(target, Target::Connection { .. })) {
             return Err(RpcError::not_executed(Code::Cancelled, "this peer is closing"));
         }
         Ok(match target {
             Target::Connection { conn, .. } => conn,
-            Target::Address(address) => match self.outgoing.get(&address) {
-                Some(conn) => *conn,
-                None => {
-                    let conn = self.endpoint.connect(now, address);
-                    self.outgoing.insert(address, conn);
-                    conn
-                }
-            },
+            Target::Address(address) => self.outgoing_to(address, now),
+            Target::Either { address, back } => {
+                self.return_path(now, address, back).unwrap_or_else(|| self.outgoing_to(address, now))
+            }
         })
     }
 }

@@ -15,10 +15,12 @@ use rpc_core_transport::endpoint::{CallId, ConnId, Datagram, Event, Form};
 
 use super::answered::Answered;
 use super::drops::Drops;
+use super::paths::Step;
 use super::serving::{Arrival, Caller, Callers, serve};
+use super::sockets::Sockets;
 use super::state::{RETRY_AFTER, State};
 use super::waiting::Ended;
-use super::{HANDLERS_MAX, Inner, peers, sessions};
+use super::{HANDLERS_MAX, Inner, peers, rerouting, sessions};
 use crate::rpc::dispatch::Response;
 use crate::rpc::registry::Table;
 use crate::rpc::{CallTag, Code, MethodId, RpcError};
@@ -35,9 +37,9 @@ impl Drop for Driven {
 }
 
 /// Drives the socket until the peer is closed or fails. Then no call waits any more, whatever the reason.
-pub(super) async fn run(driven: Driven, socket: Box<dyn DatagramSocket>) {
+pub(super) async fn run(driven: Driven, mut sockets: Sockets) {
     let inner = &driven.0;
-    let mut driving = pin!(drive(inner, &*socket));
+    let mut driving = pin!(drive(inner, &mut sockets));
     let polled = poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| driving.as_mut().poll(cx))) {
         Ok(polled) => polled.map(Ok),
         Err(panic) => Poll::Ready(Err(panic)),
@@ -66,7 +68,7 @@ fn end(inner: &Inner) {
 }
 
 /// Moves datagrams between the socket and the endpoint until the peer is closed or fails.
-async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
+async fn drive(inner: &Arc<Inner>, sockets: &mut Sockets) {
     let mut datagrams = Vec::new();
     let mut buffer = Vec::new();
     let mut timer = Timer { deadline: None, sleep: None };
@@ -74,13 +76,14 @@ async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
     let mut patience = Patience::new(inner.spin);
     let mut pace = Pace::default();
     let mut answered = Answered::default();
+    let mut steps = Vec::new();
     loop {
         let (timeout, span) = {
             let state = inner.lock();
             let awaited = !state.waiting.is_empty();
-            (state.timeout(), if socket.can_spin() { patience.span(awaited) } else { Duration::ZERO })
+            (state.timeout(), if sockets.can_spin() { patience.span(awaited) } else { Duration::ZERO })
         };
-        match wait(inner, socket, (&mut patience, span), (&mut timer, timeout), &mut datagrams).await {
+        match wait(inner, sockets, (&mut patience, span), (&mut timer, timeout), &mut datagrams).await {
             Ok(idled) => pace.on_wait(idled),
             Err(error) => {
                 tracing::error!(local_addr = %inner.local_addr, %error, "socket failed");
@@ -90,7 +93,10 @@ async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
         }
         let mut arrived = datagrams.drain(..);
         loop {
-            let was_noticed = round(inner, &mut arrived, pace.events, &mut answered);
+            let was_noticed = round(inner, &mut arrived, pace.events, &mut answered, &mut steps);
+            for step in steps.drain(..) {
+                rerouting::perform(inner, sockets, step);
+            }
             tell_drops(inner, &mut drops);
             loop {
                 answered.wake_group(pace.events);
@@ -99,7 +105,7 @@ async fn drive(inner: &Arc<Inner>, socket: &dyn DatagramSocket) {
                     yield_once().await;
                 }
                 inner.doorbell.answer();
-                flush(inner, socket, &mut buffer).await;
+                flush(inner, sockets, &mut buffer).await;
                 if answered.is_empty() {
                     break;
                 }
@@ -265,6 +271,7 @@ fn round(
     arrived: &mut Drain<'_, Datagram>,
     events_max: usize,
     answered: &mut Answered,
+    steps: &mut Vec<Step>,
 ) -> bool {
     let now = inner.runtime.now();
     let methods;
@@ -282,6 +289,7 @@ fn round(
         if arrived.len() == 0 && state.endpoint.poll_timeout().is_some_and(|deadline| deadline <= now) {
             state.endpoint.handle_timeout(now);
         }
+        state.watch_paths(now, steps);
         round.expected = state.endpoint.events_len();
         while let Some(event) = state.endpoint.poll_event() {
             if let Event::Connected { conn, inbound: true, .. } = event
@@ -408,7 +416,10 @@ impl<'a> Round<'a> {
                 state.roster.on_draining(conn);
             }
             // The connection has ended already if the peer was refused.
-            Event::Connected { conn, .. } => {
+            Event::Connected { conn, remote, inbound, .. } => {
+                if !inbound {
+                    state.paths.on_heard(remote);
+                }
                 if let Some(info) = state.endpoint.connection(conn) {
                     let info = state.peer_info(conn, &info);
                     state.roster.on_connected(info);
@@ -476,12 +487,13 @@ impl<'a> Round<'a> {
 impl State {
     /// Returns when a round has something to do even if nothing arrives.
     fn timeout(&self) -> Option<Instant> {
-        let (protocol, callers) = (self.endpoint.poll_timeout(), self.waiting.deadline());
-        let next = protocol.min(callers).or(protocol).or(callers);
-        match self.restores.timeout() {
-            Some(look) => Some(next.map_or(look, |next| next.min(look))),
-            None => next,
-        }
+        let timeouts = [
+            self.endpoint.poll_timeout(),
+            self.waiting.deadline(),
+            self.restores.timeout(),
+            self.paths.timeout(),
+        ];
+        timeouts.into_iter().flatten().min()
     }
 
     /// Ends all calls. Returns the handlers to abort and the callers to wake, both without the lock.
@@ -493,7 +505,7 @@ impl State {
 }
 
 /// Sends all packets of the endpoint.
-async fn flush(inner: &Inner, socket: &dyn DatagramSocket, buffer: &mut Vec<u8>) {
+async fn flush(inner: &Inner, sockets: &Sockets, buffer: &mut Vec<u8>) {
     loop {
         let transmit = {
             let mut state = inner.lock();
@@ -502,11 +514,13 @@ async fn flush(inner: &Inner, socket: &dyn DatagramSocket, buffer: &mut Vec<u8>)
             if state.end_if_restored(&inner.runtime, now) {
                 inner.doorbell.ring();
             }
-            state.endpoint.poll_transmit(now, socket.segments_max(), buffer)
+            state.endpoint.poll_transmit(now, sockets.segments_max(), buffer)
         };
         let Some(transmit) = transmit else { return };
         let contents = &buffer[..transmit.size];
-        poll_fn(|cx| socket.poll_send(cx, &transmit, contents)).await;
+        if let Err(error) = poll_fn(|cx| sockets.poll_try_send(cx, &transmit, contents)).await {
+            inner.lock().on_send_error(inner.runtime.now(), transmit.destination, &error);
+        }
     }
 }
 

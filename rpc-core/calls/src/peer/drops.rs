@@ -8,6 +8,23 @@ use rpc_core_transport::endpoint::Counters;
 /// Minimum time between two lines: a sender of garbage must not control how much is logged.
 const PERIOD: Duration = Duration::from_secs(10);
 
+/// Limit for log lines of one kind.
+#[derive(Debug, Default)]
+pub(super) struct Reports {
+    next: Instant,
+}
+
+impl Reports {
+    /// Returns whether a line may be logged now, and counts it.
+    pub(super) fn is_due(&mut self, now: Instant) -> bool {
+        let is_due = self.next <= now;
+        if is_due {
+            self.next = now + PERIOD;
+        }
+        is_due
+    }
+}
+
 /// Totals that were logged.
 #[derive(Default)]
 pub(super) struct Drops {

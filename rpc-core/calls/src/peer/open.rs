@@ -3,14 +3,16 @@
 use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::select_ok;
-use rpc_core_runtime::driver::{canonical, system, udp::UdpSocket};
+use rpc_core_runtime::driver::{canonical, names::SystemNames, system, udp::UdpSocket};
 use rpc_core_transport::security::Security;
 use tokio::runtime::Handle;
 
-use super::Peer;
+use super::name::Name;
+use super::{Builder, Peer};
 use crate::rpc::{CallError, Code, Never, Remote, Services};
 
 impl Peer {
@@ -23,7 +25,12 @@ impl Peer {
         let mut failure = None;
         for address in resolve(&address.to_string()).await? {
             match UdpSocket::bind(address) {
-                Ok(socket) => return start(runtime, security, services, socket),
+                Ok(socket) => {
+                    return builder(runtime, security)
+                        .services(services)
+                        .start(socket)
+                        .map_err(io::Error::other);
+                }
                 Err(error) => failure = Some(io::Error::new(error.kind(), format!("{address}: {error}"))),
             }
         }
@@ -32,7 +39,7 @@ impl Peer {
 
     /// Connects to the peer at `address`, a `host:port`, and returns when it has answered. If the host has
     /// several addresses, the first one that answers is used: IPv4 is tried first, the others at intervals of
-    /// 250 ms.
+    /// 250 ms. When the peer goes silent, the host is looked up again, and calls come from another source port.
     ///
     /// The socket behind it is closed when the last clone of the returned [`Remote`] is dropped.
     ///
@@ -40,8 +47,10 @@ impl Peer {
     /// When the address cannot be resolved, nothing answers within 5 s, or no tokio runtime is current.
     pub async fn connect(address: impl Display, security: Security) -> io::Result<Remote> {
         let runtime = current_runtime()?;
-        let addresses = resolve(&address.to_string()).await?;
-        let peer = start(runtime, security, Services::new(), UdpSocket::any()?)?;
+        let name = address.to_string();
+        let addresses = resolve(&name).await?;
+        let peer = builder(runtime, security).free_ports(UdpSocket::any);
+        let peer = peer.start(UdpSocket::any()?).map_err(io::Error::other)?;
         let attempts = (0..).zip(addresses).map(|(index, address)| {
             let (runtime, remote) = (peer.inner.runtime.clone(), peer.remote(address));
             Box::pin(async move {
@@ -58,7 +67,7 @@ impl Peer {
             })
         });
         match select_ok(attempts).await {
-            Ok((address, _)) => Ok(peer.into_remote(address)),
+            Ok((address, _)) => Ok(peer.into_remote(Name::new(name, Arc::new(SystemNames), address))),
             Err(error) => {
                 peer.close().await;
                 Err(io::Error::new(io::ErrorKind::TimedOut, error))
@@ -75,9 +84,8 @@ fn current_runtime() -> io::Result<Handle> {
     Handle::try_current().map_err(io::Error::other)
 }
 
-fn start(runtime: Handle, security: Security, services: Services, socket: UdpSocket) -> io::Result<Peer> {
-    let runtime = system::runtime(runtime);
-    Peer::builder(runtime).security(security).services(services).start(socket).map_err(io::Error::other)
+fn builder(runtime: Handle, security: Security) -> Builder {
+    Peer::builder(system::runtime(runtime)).security(security)
 }
 
 /// Returns the addresses of `host:port`, at least one, IPv4 first.

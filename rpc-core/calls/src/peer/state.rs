@@ -8,6 +8,8 @@ use std::time::Duration;
 use rpc_core_runtime::{Abort, Instant, Runtime};
 use rpc_core_transport::endpoint::{CallId, ConnId, Endpoint};
 
+use super::drops::Reports;
+use super::paths::Paths;
 use super::restores::Restores;
 use super::roster::Roster;
 use super::waiting::Waiting;
@@ -19,6 +21,9 @@ use crate::rpc::{CallOutcome, CallTag, Code, RpcError};
 /// Time after which a caller that was refused because of a limit may retry.
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// Is told the address of a silent peer, and the other one at which it is called instead.
+pub(super) type OnReturnPath = Box<dyn Fn(SocketAddr, SocketAddr) + Send + Sync>;
+
 /// State that changes while a peer runs.
 pub(super) struct State {
     pub(super) endpoint: Endpoint,
@@ -26,6 +31,12 @@ pub(super) struct State {
     pub(super) methods: Arc<Table>,
     /// Connections that this side opened.
     pub(super) outgoing: BTreeMap<SocketAddr, ConnId>,
+    /// Trouble with the addresses of those connections.
+    pub(super) paths: Paths,
+    pub(super) on_return_path: Option<OnReturnPath>,
+    /// Limits for the log lines about lost batches, and about failed sends.
+    pub(super) batch_reports: Reports,
+    pub(super) send_reports: Reports,
     /// Callers that wait for an answer.
     pub(super) waiting: Waiting,
     /// Running handlers.
@@ -44,11 +55,15 @@ pub(super) struct State {
 }
 
 impl State {
-    pub(super) fn new(endpoint: Endpoint, methods: Table) -> Self {
+    pub(super) fn new(endpoint: Endpoint, methods: Table, on_return_path: Option<OnReturnPath>) -> Self {
         Self {
             endpoint,
             methods: Arc::new(methods),
             outgoing: BTreeMap::new(),
+            paths: Paths::default(),
+            on_return_path,
+            batch_reports: Reports::default(),
+            send_reports: Reports::default(),
             waiting: Waiting::default(),
             serving: BTreeMap::new(),
             sessions: BTreeMap::new(),
@@ -60,6 +75,11 @@ impl State {
             ended: false,
             failure: None,
         }
+    }
+
+    /// Returns the connection that this side has opened to `address`; opens one if there is none.
+    pub(super) fn outgoing_to(&mut self, address: SocketAddr, now: Instant) -> ConnId {
+        *self.outgoing.entry(address).or_insert_with(|| self.endpoint.connect(now, address))
     }
 
     /// Answers a call of a peer. A large response for which there is no room is replaced by an error.

@@ -2,6 +2,7 @@ mod directories;
 mod key_changes;
 mod limits;
 mod links;
+mod paths;
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -321,11 +322,11 @@ impl DatagramSocket for Asked {
         self.socket.local_addr()
     }
 
-    fn poll_recv(&self, cx: &mut Context<'_>, datagrams: &mut Vec<Datagram>) -> Poll<std::io::Result<()>> {
+    fn poll_recv(&self, cx: &mut Context<'_>, datagrams: &mut Vec<Datagram>) -> Poll<io::Result<()>> {
         self.socket.poll_recv(cx, datagrams)
     }
 
-    fn try_recv(&self, datagrams: &mut Vec<Datagram>) -> std::io::Result<Option<()>> {
+    fn try_recv(&self, datagrams: &mut Vec<Datagram>) -> io::Result<Option<()>> {
         self.spins.fetch_add(1, Ordering::Relaxed);
         self.socket.try_recv(datagrams)
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core_runtime::{BoxFuture, Instant};
-use rpc_core_transport::endpoint::{CallId, Lane};
+use rpc_core_transport::endpoint::{CallId, ConnId, Lane};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -52,6 +52,12 @@ impl Remote {
     /// Returns the address of the peer.
     pub fn address(&self) -> SocketAddr {
         self.channel.address()
+    }
+
+    /// Returns the connection behind the remote of a caller.
+    #[doc(hidden)]
+    pub fn connection(&self) -> Option<ConnId> {
+        self.channel.connection()
     }
 
     /// Returns the carrier of handles on the only connection behind this remote, if there is one.

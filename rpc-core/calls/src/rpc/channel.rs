@@ -42,6 +42,12 @@ pub trait Channel: Send + Sync + 'static {
     /// Returns the address of the peer.
     fn address(&self) -> SocketAddr;
 
+    /// Returns the connection of a channel that has just one.
+    #[doc(hidden)]
+    fn connection(&self) -> Option<ConnId> {
+        None
+    }
+
     /// Returns the source of time and randomness for the calls.
     fn runtime(&self) -> &Runtime;
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
-use super::{Datagram, DatagramSocket, Transmit};
+use super::{Datagram, DatagramSocket, Probe, Transmit};
 use crate::Runtime;
 use crate::random::SeededRandom;
 
@@ -135,6 +135,9 @@ const DELAY_NOTED: Duration = Duration::from_millis(1);
 const REPLAY_MIN_MS: u64 = 1_000;
 const REPLAY_MAX_MS: u64 = 10_000;
 
+/// Peers whose second address is remembered.
+const ALIASES_MAX: usize = 256;
+
 /// Direction of a datagram, as seen from the socket that applies the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Direction {
@@ -158,6 +161,8 @@ impl std::panic::RefUnwindSafe for LinkFaults {}
 struct FaultState {
     random: SeededRandom,
     links: BTreeMap<(Direction, SocketAddr), LinkPolicy>,
+    /// Second address of a peer, by the address that policies name.
+    aliases: BTreeMap<SocketAddr, SocketAddr>,
     hits: FaultHits,
 }
 
@@ -167,6 +172,7 @@ impl LinkFaults {
         let state = FaultState {
             random: SeededRandom::new(seed),
             links: BTreeMap::new(),
+            aliases: BTreeMap::new(),
             hits: FaultHits::default(),
         };
         Self { state: Arc::new(Mutex::new(state)) }
@@ -175,6 +181,17 @@ impl LinkFaults {
     /// Sets the policy of one directed link.
     pub fn set(&self, direction: Direction, remote: SocketAddr, policy: LinkPolicy) {
         self.lock().links.insert((direction, remote), policy);
+    }
+
+    /// Applies the present and future policies of `remote` to `alias` too, because the same peer is reached there.
+    #[doc(hidden)]
+    pub fn alias(&self, remote: SocketAddr, alias: SocketAddr) {
+        let aliases = &mut self.lock().aliases;
+        aliases.retain(|_, other| *other != alias);
+        if aliases.len() >= ALIASES_MAX {
+            aliases.pop_first();
+        }
+        aliases.insert(remote, alias);
     }
 
     /// Removes all policies.
@@ -205,7 +222,11 @@ impl LinkFaults {
         datagram: &Bytes,
     ) -> Option<Vec<(Duration, Bytes)>> {
         let mut state = self.lock();
-        let policy = *state.links.get(&(direction, remote))?;
+        let of_alias = || {
+            let (named, _) = state.aliases.iter().find(|(_, alias)| **alias == remote)?;
+            state.links.get(&(direction, *named))
+        };
+        let policy = *state.links.get(&(direction, remote)).or_else(of_alias)?;
         let FaultState { random, hits, .. } = &mut *state;
         Some(policy.judge(random, datagram.clone(), hits))
     }
@@ -303,9 +324,18 @@ impl<S: DatagramSocket> DatagramSocket for FaultySocket<S> {
     }
 
     fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
+        self.poll_try_send(cx, transmit, contents).map(drop)
+    }
+
+    fn poll_try_send(
+        &self,
+        cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
         let destination = transmit.destination;
         if self.faults.is_healthy() {
-            return self.socket.poll_send(cx, transmit, contents);
+            return self.socket.poll_try_send(cx, transmit, contents);
         }
         for segment in contents.chunks(transmit.segment_size.unwrap_or(contents.len()).max(1)) {
             let datagram = Bytes::copy_from_slice(segment);
@@ -320,7 +350,12 @@ impl<S: DatagramSocket> DatagramSocket for FaultySocket<S> {
                 }
             }
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
+    }
+
+    /// A probe would pass the faults.
+    fn probe(&self, remote: SocketAddr) -> Option<Probe> {
+        self.faults.is_healthy().then(|| self.socket.probe(remote))?
     }
 
     fn segments_max(&self) -> usize {

@@ -11,7 +11,7 @@ use quinn_udp::{EcnCodepoint, RecvMeta, UdpSockRef, UdpSocketState};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use super::{Datagram, DatagramSocket, Ecn, Transmit, canonical};
+use super::{Datagram, DatagramSocket, Ecn, Probe, Transmit, canonical};
 
 /// Number of receive buffers per call. With GRO each can hold up to 64 KiB of datagrams from one sender.
 const BATCH_COUNT: usize = 8;
@@ -33,6 +33,7 @@ pub struct UdpSocket {
     local_addr: SocketAddr,
     /// Set if the kernel's socket uses IPv6, even if `local_addr` does not.
     is_ipv6: bool,
+    is_batching: bool,
     /// Reused for every receive. Only the driver task locks it.
     buffers: Mutex<Vec<u8>>,
 }
@@ -55,7 +56,7 @@ impl UdpSocket {
         let buffers = Mutex::new(vec![0; BATCH_COUNT * BUFFER_SIZE]);
         let socket = register(socket, Interest::READABLE)?;
         let full = Mutex::default();
-        Ok(Self { socket, full, state, local_addr, is_ipv6: address.is_ipv6(), buffers })
+        Ok(Self { socket, full, state, local_addr, is_ipv6: address.is_ipv6(), is_batching: true, buffers })
     }
 
     /// Binds to a free port on all addresses, to reach peers of both IP versions. Uses only IPv4 on a machine
@@ -66,6 +67,14 @@ impl UdpSocket {
     pub fn any() -> io::Result<Self> {
         Self::bind((Ipv6Addr::UNSPECIFIED, 0).into())
             .or_else(|_| Self::bind((Ipv4Addr::UNSPECIFIED, 0).into()))
+    }
+
+    /// Sends each datagram with a system call of its own (no GSO), for network cards that lose batches. Without this, each
+    /// connection finds that out by itself, and tries batches again from time to time.
+    #[must_use]
+    pub const fn without_batching(mut self) -> Self {
+        self.is_batching = false;
+        self
     }
 
     /// Returns `destination` in the form that the kernel's socket accepts.
@@ -160,6 +169,15 @@ impl DatagramSocket for UdpSocket {
     }
 
     fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
+        self.poll_try_send(cx, transmit, contents).map(drop)
+    }
+
+    fn poll_try_send(
+        &self,
+        cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
         let datagrams = quinn_udp::Transmit {
             destination: self.as_sent(transmit.destination),
             ecn: sent(transmit.ecn),
@@ -169,22 +187,36 @@ impl DatagramSocket for UdpSocket {
         };
         loop {
             match self.state.try_send(UdpSockRef::from(self.socket.get_ref()), &datagrams) {
-                Ok(()) => return Poll::Ready(()),
+                Ok(()) => return Poll::Ready(Ok(())),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    if ready!(self.poll_room(cx)).is_err() {
-                        return Poll::Ready(());
-                    }
+                    ready!(self.poll_room(cx))?;
                 }
-                Err(error) => {
+                // These say nothing about the destination. The datagrams are lost, and smaller or single ones follow.
+                Err(error) if quinn_udp::is_msg_size_err(&error) || transmit.segment_size.is_some() => {
                     tracing::trace!(destination = %transmit.destination, %error, "datagram not sent");
-                    return Poll::Ready(());
+                    return Poll::Ready(Ok(()));
                 }
+                Err(error) => return Poll::Ready(Err(error)),
             }
         }
     }
 
+    /// Only a connected socket learns of ICMP errors by itself. Linux can report them to others too (`IP_RECVERR`), but then
+    /// one peer that is down makes sends to the healthy ones fail.
+    fn probe(&self, remote: SocketAddr) -> Option<Probe> {
+        let mut local = self.socket.get_ref().local_addr().ok()?;
+        local.set_port(0);
+        let socket = bind(local).ok()?;
+        socket.set_nonblocking(true).ok()?;
+        socket.connect(self.as_sent(remote)).ok()?;
+        Some(Box::new(move || {
+            socket.send(&[])?;
+            socket.take_error()?.map_or(Ok(()), Err)
+        }))
+    }
+
     fn segments_max(&self) -> usize {
-        self.state.max_gso_segments()
+        if self.is_batching { self.state.max_gso_segments() } else { 1 }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::arrival::{Arrival, Generation};
 use super::capacity::{Bottleneck, Capacity, CapacityHits, Passage};
+use super::middleboxes::Middleboxes;
 use super::trace::{Trace, TraceLine};
 use super::{NodeNumber, Shared, State};
 use crate::driver::fault::{FaultHits, LinkPolicy};
@@ -22,6 +23,9 @@ const INBOX_COUNT_MAX: usize = 4_096;
 const SEGMENTS_MAX: usize = 16;
 /// Maximum number of datagrams returned per receive call.
 const BATCH_COUNT_MAX: usize = 64;
+/// Sockets on a free port differ in their IP address instead, because a long run would use up the ports.
+const FREE_BASE: Ipv4Addr = Ipv4Addr::new(127, 128, 0, 0);
+const FREE_PORT: u16 = 50_000;
 
 pub(super) struct Network {
     sockets: BTreeMap<SocketAddr, Socket>,
@@ -38,6 +42,9 @@ pub(super) struct Network {
     pub(super) capacity_hits: CapacityHits,
     /// Sockets whose address appears changed to the others.
     translated: BTreeMap<SocketAddr, SocketAddr>,
+    pub(super) middleboxes: Middleboxes,
+    /// Number of sockets that were opened on a free port.
+    free_count: u32,
     random: SeededRandom,
 }
 
@@ -61,6 +68,8 @@ impl Network {
             unlimited: Bottleneck::new(Capacity::default()),
             capacity_hits: CapacityHits::default(),
             translated: BTreeMap::new(),
+            middleboxes: Middleboxes::default(),
+            free_count: 0,
             random,
         }
     }
@@ -85,6 +94,12 @@ impl Network {
             Some((address, _)) => Some(*address),
             None => (!self.translated.contains_key(&outside)).then_some(outside),
         }
+    }
+
+    /// Returns an address that no socket has had.
+    pub(super) fn free_address(&mut self) -> SocketAddr {
+        self.free_count += 1;
+        (Ipv4Addr::from_bits(FREE_BASE.to_bits() + self.free_count), FREE_PORT).into()
     }
 
     pub(super) fn open(&mut self, node: NodeNumber, address: SocketAddr) {
@@ -164,13 +179,34 @@ impl DatagramSocket for SimSocket {
         Poll::Ready(Ok(()))
     }
 
-    fn poll_send(&self, _cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
+    fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
+        self.poll_try_send(cx, transmit, contents).map(drop)
+    }
+
+    fn poll_try_send(
+        &self,
+        _cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
         let mut state = self.shared.lock();
         if !self.is_open(&state) {
-            return Poll::Ready(());
+            return Poll::Ready(Ok(()));
         }
         let State { executor, network, trace, .. } = &mut *state;
-        let (from, to) = (network.outside(self.address), transmit.destination);
+        let sender = network.outside(self.address);
+        let middleboxes = &mut network.middleboxes;
+        if middleboxes.failing_sends.contains(&self.node) {
+            middleboxes.hits.failed += 1;
+            return Poll::Ready(Err(io::ErrorKind::PermissionDenied.into()));
+        }
+        if transmit.segment_size.is_some() && middleboxes.dropping_batches.contains(&self.node) {
+            middleboxes.hits.batches += 1;
+            return Poll::Ready(Ok(()));
+        }
+        let Some((from, to)) = middleboxes.route(executor.now(), sender, transmit.destination) else {
+            return Poll::Ready(Ok(()));
+        };
         let receiver = network.inside(to).and_then(|to| network.sockets.get(&to)).map(|socket| socket.node);
         let link = receiver.map(|receiver| (self.node, receiver));
         let policy = *link.and_then(|link| network.links.get(&link)).unwrap_or(&network.default);
@@ -195,7 +231,7 @@ impl DatagramSocket for SimSocket {
                 );
             }
         }
-        Poll::Ready(())
+        Poll::Ready(Ok(()))
     }
 
     fn segments_max(&self) -> usize {

@@ -28,6 +28,12 @@ pub struct Counters {
     pub mtu_raised: u64,
     /// Times that the datagram size of a path was lowered.
     pub mtu_lowered: u64,
+    /// Paths that lose batches of datagrams, and get single ones for that reason.
+    pub batching_failed: u64,
+    /// Times that a silent peer was tried from a new source port.
+    pub ports_changed: u64,
+    /// Sends that the operating system refused, such as for a firewall rule or a missing route.
+    pub sends_failed: u64,
     /// New addresses of peers that were validated.
     pub paths_validated: u64,
     /// New addresses of peers that did not answer the path challenge.

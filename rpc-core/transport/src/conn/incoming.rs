@@ -360,8 +360,13 @@ impl Conn {
     fn on_ack(&mut self, cx: &mut Cx<'_>, ack: &Ack, marks: Option<Marks>) -> Result<(), Malformed> {
         let (mut acked, mut lost) = (std::mem::take(&mut self.acked), std::mem::take(&mut self.lost));
         let failed = self.recovery.ecn.has_failed();
+        let had_batching_failed = self.recovery.batching.has_failed();
         let result = self.recovery.on_ack(cx.now, ack, marks, &mut self.mtu, &mut acked, &mut lost);
         cx.counters.ecn_failed += u64::from(self.recovery.ecn.has_failed() && !failed);
+        self.report_batches(cx, had_batching_failed);
+        if !acked.is_empty() {
+            self.on_answered(cx);
+        }
         for frame in acked.drain(..) {
             match frame {
                 SentFrame::Ack { largest, news, .. } => self.received.on_confirmed(largest, news),

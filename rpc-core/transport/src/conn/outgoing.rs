@@ -77,6 +77,16 @@ impl Conn {
         }
     }
 
+    /// Returns whether several datagrams may be sent with one system call.
+    pub(crate) fn may_batch(&self, now: Instant) -> bool {
+        self.recovery.batching.is_allowed(now)
+    }
+
+    /// Notes that the last `count` datagrams are sent with one system call.
+    pub(crate) fn on_batch(&mut self, count: usize) {
+        self.recovery.on_batch(count as u64);
+    }
+
     fn pack_open(&mut self, now: Instant, fill: bool, buf: &mut Vec<u8>) -> Option<Packed> {
         let (start, ecn) = (buf.len(), self.recovery.ecn.mark());
         let end = start + self.mtu.current() - TAG_SIZE;

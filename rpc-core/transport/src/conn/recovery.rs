@@ -10,6 +10,7 @@ use std::time::Duration;
 use rpc_core_runtime::Instant;
 
 use super::acks::LATE_MAX;
+use super::batching::Batching;
 use super::config::Config;
 use super::congestion::{Acked, Controller, Lost, Marked, RateSample};
 use super::ecn::Marking;
@@ -92,6 +93,7 @@ pub(super) struct Recovery {
     pacer: Pacer,
     delivery: Delivery,
     pub(super) ecn: Marking,
+    pub(super) batching: Batching,
     /// Empty vectors for reuse.
     spare: Vec<Vec<SentFrame>>,
 }
@@ -107,6 +109,8 @@ struct SentPacket {
     /// The acknowledgement is expected soon.
     awaited: bool,
     marked: bool,
+    /// It was sent with others in one system call.
+    batched: bool,
     /// Delivery state when the packet was sent.
     delivery: Delivery,
 }
@@ -174,6 +178,7 @@ impl Recovery {
             pacer: Pacer::default(),
             delivery: Delivery::new(now),
             ecn: Marking::default(),
+            batching: Batching::default(),
             spare: Vec::new(),
         }
     }
@@ -246,6 +251,7 @@ impl Recovery {
         self.delivery = Delivery { bytes: self.delivery.bytes, ..Delivery::new(now) };
         self.pto_count = 0;
         self.ecn.on_new_path();
+        self.batching = Batching::default();
     }
 
     /// Returns when a packet may be sent that has to wait for the pacer.
@@ -259,6 +265,16 @@ impl Recovery {
 
     pub(super) const fn last_sent(&self) -> Instant {
         self.last_sent
+    }
+
+    /// Returns since when packets have been in flight without any of them being acknowledged.
+    pub(super) fn waiting_since(&self) -> Option<Instant> {
+        (self.packets_in_flight > 0).then_some(self.delivery.time)
+    }
+
+    /// Lets one packet pass the congestion window. It is a PING if there is nothing else to send.
+    pub(super) fn allow_probe(&mut self) {
+        self.probes = self.probes.max(1);
     }
 
     /// Returns the number of probe timeouts since the last acknowledgement.
@@ -300,6 +316,7 @@ impl Recovery {
             live: true,
             awaited,
             marked: mark != Ecn::NotEct,
+            batched: false,
             delivery: self.delivery,
         });
         self.pn_next += 1;
@@ -310,6 +327,14 @@ impl Recovery {
         self.probes = self.probes.saturating_sub(1);
         self.pacer.on_sent(size);
         self.congestion.on_sent(now, size, self.bytes_in_flight);
+    }
+
+    /// Notes that the last `count` packets were sent as a batch.
+    pub(super) fn on_batch(&mut self, count: u64) {
+        let first = self.pn_next.saturating_sub(count);
+        for packet in self.sent.iter_mut().rev().take_while(|packet| packet.pn >= first) {
+            packet.batched = true;
+        }
     }
 
     /// Watches all packets in flight: the peer repeated a request, so the last responses may be lost.
@@ -359,6 +384,9 @@ impl Recovery {
                 self.delivery.bytes += size;
                 let (pn, same_path) = (packet.pn, packet.pn >= self.path_start);
                 mtu.on_packet_acked(size);
+                if packet.batched {
+                    self.batching.on_acked(pn);
+                }
                 // After a long acknowledgement delay, the measured time says little about the path.
                 if pn == ack.largest && same_path && (packet.awaited || waited <= self.peer_ack_delay) {
                     self.rtt.update(now - time, waited.min(self.peer_ack_delay));
@@ -442,6 +470,10 @@ impl Recovery {
         for packet in self.sent.iter().filter(|packet| packet.live).take(PROBES as usize) {
             frames.extend_from_slice(&packet.frames);
         }
+        if self.sent.iter().any(|packet| packet.live && packet.batched && self.batching.is_suspect(packet.pn))
+        {
+            self.batching.pause(now);
+        }
         if self.sent.iter().any(|packet| packet.live && packet.size > SETUP_DATAGRAM_SIZE as u64) {
             mtu.on_pto(self.pto_count);
         }
@@ -481,7 +513,12 @@ impl Recovery {
             } else if packet.pn >= self.path_start {
                 bytes += packet.size;
                 latest = Some(packet.time);
-                mtu.on_packet_lost(packet.size);
+                // Batches are suspected before the size is.
+                if packet.batched && self.batching.is_suspect(packet.pn) {
+                    self.batching.on_lost(now, packet.pn, self.pn_next);
+                } else {
+                    mtu.on_packet_lost(packet.size);
+                }
             }
             self.bytes_in_flight -= packet.size;
             self.packets_in_flight -= 1;

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core_runtime::Instant;
 
-use super::{Conn, ConnId, Cx, Endpoint, Way, cx};
+use super::{Conn, ConnId, Cx, Endpoint, PathNews, Way, cx};
 use crate::conn::{Accepted, Attempt, Offer, SETUP_BACKOFF_MIN};
 use crate::security::{
     CookieKey, Handshake, Identity, KeyId, KeySet, PLAIN_MODE, Pending, Prologue, Security,
@@ -116,13 +116,13 @@ fn on_body(
         LongKind::Reply => return on_reply(endpoint, now, way.remote, header, &Message::read(body)?),
         LongKind::Retry => {
             let cookie = setup::read_retry(body)?;
-            if initiating(endpoint, way.remote, header.dcid) {
+            if initiating(endpoint, now, way.remote, header.dcid) {
                 endpoint.with(now, ConnId(header.dcid), |conn, cx| conn.on_retry(cx, cookie));
             }
         }
         LongKind::VersionNegotiation => {
             let versions = packet::read_versions(body)?;
-            if initiating(endpoint, way.remote, header.dcid) {
+            if initiating(endpoint, now, way.remote, header.dcid) {
                 let id = ConnId(header.dcid);
                 endpoint.with(now, id, |conn, cx| conn.on_version_negotiation(cx, versions));
             }
@@ -431,7 +431,7 @@ fn on_reply(
     header: Long,
     reply: &Message,
 ) -> Result<(), Malformed> {
-    if !initiating(endpoint, from, header.dcid) {
+    if !initiating(endpoint, now, from, header.dcid) {
         return Ok(());
     }
     let Some(slot) = endpoint.conns.get_mut(&header.dcid) else { return Ok(()) };
@@ -454,10 +454,16 @@ fn on_reply(
 }
 
 /// Returns true if connection `id` to `from` waits for the answer to its INIT; otherwise counts the reason.
-fn initiating(endpoint: &mut Endpoint, from: SocketAddr, id: u64) -> bool {
+fn initiating(endpoint: &mut Endpoint, now: Instant, from: SocketAddr, id: u64) -> bool {
     match endpoint.conns.get(&id) {
         None => endpoint.counters.dropped_unknown_connection += 1,
-        Some(slot) if slot.conn.remote != from => endpoint.counters.dropped_unexpected_address += 1,
+        Some(slot) if slot.conn.remote != from => {
+            endpoint.counters.dropped_unexpected_address += 1;
+            // Only a receiver of the INIT knows the id.
+            if slot.conn.remote_id == 0 {
+                slot.conn.report(&mut cx!(endpoint, now), PathNews::AnsweredFrom(from));
+            }
+        }
         Some(slot) if slot.conn.remote_id != 0 => endpoint.counters.dropped_unexpected += 1,
         Some(_) => return true,
     }
