@@ -212,7 +212,7 @@ async fn report_silence(lifecycle: Arc<Lifecycle>, running: Running) {
             let members: Vec<String> = running.others().into_iter().map(|other| other.address).collect();
             tracing::warn!(
                 ?members,
-                "no leader, so this node cannot serve: a majority of the members must run, with the same key, \
+                "no leader, so this node cannot serve: a majority of the members must run and reach each other, \
                  and this node must be one of them"
             );
             is_logged = true;

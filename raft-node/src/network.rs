@@ -15,7 +15,7 @@ use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use rpc_core::endpoint::Lane;
-use rpc_core::peer::Peer;
+use rpc_core::peer::{Peer, PeerInfo};
 use rpc_core::rpc::{CallError, CallOutcome, Code, Remote, RpcError};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
@@ -26,6 +26,7 @@ use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
+use self::return_paths::ReturnPaths;
 pub(crate) use self::roles::{RoleView, Roles, deposed};
 use self::traffic::Traffic;
 use self::transfers::Transfers;
@@ -48,6 +49,7 @@ mod pace;
 pub(crate) mod part_window;
 pub(crate) mod raft_network;
 pub mod resolver;
+mod return_paths;
 mod roles;
 mod traffic;
 pub(crate) mod transfers;
@@ -155,6 +157,7 @@ pub(crate) struct Network {
     heartbeats: Pace,
     /// Members that answer at another address than the one in the membership.
     pub(crate) addresses: Addresses,
+    pub(crate) return_paths: ReturnPaths,
     /// Snapshots that this node sends.
     pub(crate) transfers: Transfers,
     snapshot_reader: ThreadPool,
@@ -177,6 +180,15 @@ impl Target {
         let name = NodeName { id, incarnation: member.incarnation };
         Self { name, address: member.address.clone() }
     }
+}
+
+/// Receiver of a call.
+#[derive(Clone, Copy)]
+enum Callee<'a> {
+    /// Whoever answers at this address.
+    At(&'a str),
+    /// The node of this incarnation: at this address, or else on its [return path](return_paths).
+    Node(u128, &'a str),
 }
 
 impl Network {
@@ -209,6 +221,7 @@ impl Network {
             appends,
             heartbeats,
             addresses,
+            return_paths: ReturnPaths::default(),
             transfers,
             watch_notice: WatchNotice::default(),
             traffic: Traffic::default(),
@@ -241,7 +254,8 @@ impl Network {
         };
         let header = Header { version: VERSION, cluster, from, to: target.name };
         let address = self.addresses.of(target.name.incarnation, &target.address);
-        let answer = self.send(&address, method, lane, deadline, &Envelope { header, body }).await;
+        let callee = Callee::Node(target.name.incarnation, &address);
+        let answer = self.send(callee, method, lane, deadline, &Envelope { header, body }).await;
         if let Err(CallError::Method(Denied::NotMe(other))) = &answer {
             self.addresses.seen_at(other.incarnation, address);
         }
@@ -296,7 +310,35 @@ impl Network {
     ) -> Result<Introduction, CallError<Denied>> {
         // A name may have to be resolved when it is used for the first time.
         resolver::known(&*self.resolver, &self.runtime, address, deadline).await;
-        self.send(address, method::HELLO, Lane::Control, deadline, introduction).await
+        self.send(Callee::At(address), method::HELLO, Lane::Control, deadline, introduction).await
+    }
+
+    /// As [`Network::hello`], for a node that is to become a member. If it has called this node, it is also reached that way.
+    pub(crate) async fn hello_newcomer(
+        &self,
+        address: &str,
+        introduction: &Introduction,
+        deadline: Instant,
+    ) -> Result<Introduction, CallError<Denied>> {
+        let Some(incarnation) = self.return_paths.newcomer_at(address) else {
+            return self.hello(address, introduction, deadline).await;
+        };
+        resolver::known(&*self.resolver, &self.runtime, address, deadline).await;
+        self.send(Callee::Node(incarnation, address), method::HELLO, Lane::Control, deadline, introduction)
+            .await
+    }
+
+    /// As [`Network::hello`], for a member, on any path to it.
+    pub(crate) async fn hello_member(
+        &self,
+        target: &Target,
+        introduction: &Introduction,
+        deadline: Instant,
+    ) -> Result<Introduction, CallError<Denied>> {
+        let address = self.addresses.of(target.name.incarnation, &target.address);
+        resolver::known(&*self.resolver, &self.runtime, &address, deadline).await;
+        let callee = Callee::Node(target.name.incarnation, &address);
+        self.send(callee, method::HELLO, Lane::Control, deadline, introduction).await
     }
 
     /// Introduces this node to the one that called it, over the connection of that call.
@@ -314,7 +356,8 @@ impl Network {
     /// `deadline`. Earlier versions never do.
     pub(crate) async fn level_of(&self, target: &Target, deadline: Instant) -> Option<Supported> {
         let address = self.addresses.of(target.name.incarnation, &target.address);
-        let answer = self.send(&address, method::LEVEL, Lane::Control, deadline, &()).await;
+        let callee = Callee::Node(target.name.incarnation, &address);
+        let answer = self.send(callee, method::LEVEL, Lane::Control, deadline, &()).await;
         // Another node may use this address by now.
         answer.ok().filter(|it: &Supported| it.incarnation == target.name.incarnation)
     }
@@ -322,7 +365,8 @@ impl Network {
     /// Returns whether a node at the address of `target` answers until `deadline`.
     pub(crate) async fn reaches(&self, target: &Target, deadline: Instant) -> bool {
         let address = self.addresses.of(target.name.incarnation, &target.address);
-        match self.send::<_, Supported>(&address, method::LEVEL, Lane::Control, deadline, &()).await {
+        let callee = Callee::Node(target.name.incarnation, &address);
+        match self.send::<_, Supported>(callee, method::LEVEL, Lane::Control, deadline, &()).await {
             Ok(answer) => answer.incarnation == target.name.incarnation,
             // The earliest versions answer that they lack the method.
             Err(error) => !is_unanswered(&error),
@@ -331,16 +375,22 @@ impl Network {
 
     async fn send<Q: Serialize, R: DeserializeOwned + Send + 'static>(
         &self,
-        address: &str,
+        callee: Callee<'_>,
         method: &str,
         lane: Lane,
         deadline: Instant,
         message: &Q,
     ) -> Result<R, CallError<Denied>> {
+        let (Callee::At(address) | Callee::Node(_, address)) = callee;
         let Some(socket) = self.resolver.resolve(address) else {
             return Err(not_sent(format_args!("address of {address} not known yet")));
         };
-        let service = self.peer.remote(socket).at(SERVICE);
+        let service = match callee {
+            Callee::At(_) => self.peer.remote(socket).at(SERVICE),
+            Callee::Node(incarnation, _) => {
+                self.return_paths.remote(&self.peer, incarnation, socket).at(SERVICE)
+            }
+        };
         let call = || service.call(method, message).deadline(deadline).lane(lane).once();
         match call().await {
             // The receiver was restarted since it last answered, which only the first message reveals.
@@ -433,14 +483,19 @@ impl Network {
         }
         // The other peers are clients.
         let membership = metrics.borrow_watched().membership_config.clone();
-        let members: Vec<SocketAddr> = membership
-            .nodes()
-            .filter_map(|(_, member)| {
-                self.address_of(&self.addresses.of(member.incarnation, &member.address))
-            })
-            .collect();
-        far.retain(|peer| members.contains(&peer.address));
-        far.iter().map(|peer| peer.rtt).max().unwrap_or_default()
+        let of_members = membership.nodes().flat_map(|(_, member)| self.connections_with(member, &far));
+        of_members.map(|peer| peer.rtt).max().unwrap_or_default()
+    }
+
+    /// Returns those of `connections` that lead to `member`.
+    fn connections_with<'a>(
+        &self,
+        member: &Member,
+        connections: &'a [PeerInfo],
+    ) -> impl Iterator<Item = &'a PeerInfo> + use<'a> {
+        let address = self.address_of(&self.addresses.of(member.incarnation, &member.address));
+        let back = self.return_paths.connection_of(member.incarnation);
+        connections.iter().filter(move |it| Some(it.address) == address || Some(it.connection) == back)
     }
 
     /// Returns the number of a new stream of appends. It is higher than all earlier ones.
@@ -528,8 +583,8 @@ impl Network {
         peers.retain(|peer| now - peer.last_seen < self.timers.heartbeat * 3);
         let membership = metrics.borrow_watched().membership_config.clone();
         let is_heard = |id: &&u64| {
-            let address = membership.get_node(id).and_then(|member| self.resolver.resolve(&member.address));
-            **id == own.id || address.is_some_and(|address| peers.iter().any(|peer| peer.address == address))
+            let has_spoken = |member| self.connections_with(member, &peers).next().is_some();
+            **id == own.id || membership.get_node(id).is_some_and(has_spoken)
         };
         let mut sets = membership.membership().get_joint_config().iter();
         let is_lost = sets.any(|voters| voters.iter().filter(is_heard).count() <= voters.len() / 2);

@@ -101,11 +101,12 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
     let methods = copies
         .method(method::HELLO, {
             let lifecycle = lifecycle.clone();
-            move |_, other: Introduction| {
+            move |ctx: Ctx, other: Introduction| {
                 let lifecycle = lifecycle.upgrade();
                 async move {
                     let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
                     let own = lifecycle.introduction(Some(&other));
+                    lifecycle.note_greeter(&other, &ctx);
                     lifecycle.hear(other, Via::Greeting);
                     Ok::<_, Denied>(own)
                 }
@@ -314,6 +315,7 @@ impl Served {
                     let running =
                         lifecycle.enter(header).await.inspect_err(|_| lifecycle.ask_caller(header, &ctx))?;
                     lifecycle.acquaint(&running, &header, &ctx).await?;
+                    running.network.return_paths.note(header.from.incarnation, &ctx, None);
                     handler(ctx, Called { lifecycle, running, header }, body).await
                 };
                 runtime.enter(handled).await

@@ -129,7 +129,7 @@ async fn take_in(work: &Work, member: &Registration) -> Result<(), ChangeError> 
     for address in member.addresses() {
         // Other changes must not wait for a node that may never start.
         let deadline = lifecycle.runtime.now() + running.network.answer_timeout();
-        if running.network.hello(address, &introduction, deadline).await.is_ok() {
+        if running.network.hello_newcomer(address, &introduction, deadline).await.is_ok() {
             work.take_in_registered(member.id, address, lifecycle.runtime.now() + STEP_TIMEOUT).await?;
             tracing::info!(member = member.id, address, "a member that was added has started");
             break;

@@ -32,6 +32,16 @@ impl Lifecycle {
         Some(other)
     }
 
+    /// Records the connection of a node that introduces itself. One that has no vote, or does not know this node, makes no other
+    /// call.
+    pub(crate) fn note_greeter(&self, other: &Introduction, ctx: &Ctx) {
+        let Some(network) = self.network.get() else { return };
+        // An address that this node's settings do not list may be a mistake, so the newcomer must answer there.
+        let is_listed = |address: &&str| self.config.members.iter().any(|(_, listed)| listed == address);
+        let newcomer_at = other.address.as_deref().filter(|_| other.cluster.is_none()).filter(is_listed);
+        network.return_paths.note(other.name.incarnation, ctx, newcomer_at);
+    }
+
     /// Exchanges introductions with the sender of a message, before the first message of its process is
     /// accepted. Either node may have an older copy of its data without knowing it.
     pub(crate) async fn acquaint(
@@ -63,6 +73,7 @@ impl Lifecycle {
             return Err(Denied::NotRunning);
         }
         if self.is_clone(running, &other, ctx).await {
+            running.network.return_paths.note_clone(process);
             return Err(Denied::NotRunning);
         }
         let is_older = other.progress.is_some_and(|progress| progress.last < own.memory.of(from));

@@ -65,8 +65,7 @@ pub(crate) async fn learners_here(lifecycle: &Arc<Lifecycle>, running: &Running)
     let introduction = &lifecycle.introduction(None);
     let deadline = lifecycle.runtime.now() + ANSWER_TIMEOUT;
     join_all(learners.iter_mut().map(|(target, learner)| async move {
-        let address = running.network.addresses.of(target.name.incarnation, &target.address);
-        let answer = running.network.hello(&address, introduction, deadline).await;
+        let answer = running.network.hello_member(target, introduction, deadline).await;
         if let Some(other) = answer.ok().filter(|other| other.name.incarnation == target.name.incarnation) {
             learner.answers = true;
             if let Some(snapshot) = &mut learner.snapshot {

@@ -415,7 +415,7 @@ impl Work {
         deadline: Instant,
     ) -> Result<Newcomer, ChangeError> {
         let introduction = self.lifecycle.introduction(None);
-        let Ok(other) = self.running.network.hello(address, &introduction, deadline).await else {
+        let Ok(other) = self.running.network.hello_newcomer(address, &introduction, deadline).await else {
             // An earlier attempt may have got further, and the state transfer may delay the answer.
             return Err(if self.is_learning_at(address) {
                 let step = "sending the state to the new member, which did not answer in time".to_owned();
