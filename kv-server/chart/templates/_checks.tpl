@@ -66,7 +66,7 @@
   "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure" "http_split_horizon"
   "backup_to" "backup_key_file" "backup_credentials_file" "allow_etcd_rollback" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}
-{{- $others := list "peer_advertise" "lease_reads" "round_trip" "enable_faults" "insecure" "members_only" "memory" "threads"
+{{- $others := list "peer_advertise" "lease_reads" "round_trip" "no_udp_batching" "enable_faults" "insecure" "members_only" "memory" "threads"
   "cluster_token" "history_size" "history_age" "slow_request" "scrub_interval" "format_level_max" "http_token_file" "http_progress_interval" "max_txn_ops"
   "max_request_bytes" "audit_file" "log" "log_format" "strict_auth" "backup_every" "backup_full_every" "backup_keep" -}}
 {{- range $setting, $_ := .Values.settings -}}

@@ -17,7 +17,7 @@ use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::fault::{FaultySocket, LinkFaults};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Config;
-use rpc_core::peer::Peer;
+use rpc_core::peer::{PathError, Peer};
 use rpc_core::rpc::{Services, context};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
@@ -194,7 +194,12 @@ impl Server {
                     .vital(method_class::is_vital)
                     .config(transport.clone());
                 let started = match faults.clone() {
-                    Some(faults) => builder.start(FaultySocket::new(socket, faults, runtime.clone())),
+                    Some(faults) => {
+                        let socket = FaultySocket::new(socket, faults.clone(), runtime.clone());
+                        builder
+                            .on_return_path(move |address, other| faults.alias(address, other))
+                            .start(socket)
+                    }
                     None => builder.start(socket),
                 };
                 started.map_err(|error| StartError::Config(error.to_string()))
@@ -349,6 +354,11 @@ impl Server {
     /// Sets the members that do not answer, for the status.
     pub(crate) fn tell_silences(&self, silences: Vec<Silence>) {
         self.service.cluster.silences.set(silences);
+    }
+
+    /// Returns why this node's calls to `address` get no answer, if its socket knows.
+    pub(crate) fn path_error(&self, address: SocketAddr) -> Option<PathError> {
+        self.peer.path_error(address)
     }
 
     /// Returns the address of the socket.

@@ -38,6 +38,7 @@ mod members_only;
 mod method_classes;
 #[cfg(feature = "http")]
 mod metrics;
+mod middleboxes;
 mod operations;
 mod peer_port;
 mod port;

@@ -78,19 +78,20 @@ impl Links {
         let own_peer = match (config.kind, &config.key_file) {
             (SourceKind::Etcd, _) => return outside()?.etcd(config, pair),
             (SourceKind::Cluster, None) => None,
-            (SourceKind::Cluster, Some(text)) => Some(self.peer_with_key(text, outside()?.as_ref())?),
+            (SourceKind::Cluster, Some(text)) => Some(self.peer_with_key(text, Arc::clone(outside()?))?),
         };
         let addresses = Arc::clone(&self.addresses);
         Ok(Arc::new(ClusterSource::new(&self.runtime, &self.peer, own_peer, addresses, config, pair)))
     }
 
-    fn peer_with_key(&self, key_file: &str, outside: &dyn Outside) -> Result<Peer, String> {
+    fn peer_with_key(&self, key_file: &str, outside: Arc<dyn Outside>) -> Result<Peer, String> {
         let keys =
             key_file.parse().map_err(|error| format!("the source's key file is not valid: {error}"))?;
         let security = KeyRing::new(RingKeys::Shared(keys)).security().labelled(MEMBER_LABEL);
         let socket = outside.socket().map_err(|error| format!("cannot open a UDP socket: {error}"))?;
         Peer::builder(self.runtime.clone())
             .security(security)
+            .free_ports(move || outside.socket())
             .start(socket)
             .map_err(|error| error.to_string())
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use raft_node::disk::Disk;
 use raft_node::resolver::KnownAddresses;
 use raft_node::{Boot, NodeConfig, Rescue, StartError};
-use rpc_core::driver::DatagramSocket;
+use rpc_core::driver::{DatagramSocket, Probe};
 use rpc_core::endpoint::{Datagram, Transmit};
 use rpc_core::peer::Peer;
 use rpc_core::rpc::Services;
@@ -89,6 +89,19 @@ impl DatagramSocket for SharedSocket {
 
     fn poll_send(&self, cx: &mut Context<'_>, transmit: &Transmit, contents: &[u8]) -> Poll<()> {
         self.0.poll_send(cx, transmit, contents)
+    }
+
+    fn poll_try_send(
+        &self,
+        cx: &mut Context<'_>,
+        transmit: &Transmit,
+        contents: &[u8],
+    ) -> Poll<io::Result<()>> {
+        self.0.poll_try_send(cx, transmit, contents)
+    }
+
+    fn probe(&self, remote: SocketAddr) -> Option<Probe> {
+        self.0.probe(remote)
     }
 
     fn segments_max(&self) -> usize {

@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use kv_client_protocol::api::Unreachable;
 use raft_node::status::{Role, Status};
 use rpc_core::endpoint::Transmit;
+use rpc_core::peer::PathError;
 use rpc_core::wire::{Ecn, probe};
 
 use super::setup::{Contact, StartupConfig};
@@ -30,14 +31,19 @@ pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
             suspects.iter().filter(|it| suspects_before.contains(*it)).cloned().collect();
         suspects_before = suspects;
 
-        let silences = examine(startup, &lasting).await;
+        let mut silences = examine(startup, &lasting).await;
+        for address in &lasting {
+            if let Some(error) = own_error(startup, server, address).await {
+                add_error(&mut silences, address, &error);
+            }
+        }
         logged.retain(|address, _| lasting.contains(address));
         for silence in &silences {
             if logged.insert(silence.address.clone(), silence.clone()).as_ref() == Some(silence) {
                 continue;
             }
             match silence.cause {
-                Unreachable::Silent => tracing::info!("{silence}"),
+                Unreachable::Silent | Unreachable::Refused => tracing::info!("{silence}"),
                 _ => tracing::warn!("{silence}"),
             }
         }
@@ -77,22 +83,49 @@ async fn silence_of(startup: &StartupConfig, contact: &Contact, address: &str) -
     let sockets = contact.client.addresses(address).await.unwrap_or_default();
     let mut silence = Silence { address: address.to_owned(), cause: Unreachable::Unresolved, details: None };
     for socket in sockets {
-        if contact.answers(socket).await {
+        if has_answered(contact, socket).await {
             return None;
         }
-        silence.details = startup.surroundings.distrust(socket);
-        silence.cause = match cause_at(startup, socket).await {
-            Unreachable::OtherKey | Unreachable::UdpBlocked if silence.details.is_some() => {
-                Unreachable::Certificate
+        let distrust = startup.surroundings.distrust(socket);
+        (silence.cause, silence.details) = match cause_at(startup, socket).await {
+            Unreachable::OtherKey | Unreachable::UdpBlocked if distrust.is_some() => {
+                (Unreachable::Certificate, distrust)
             }
-            cause => cause,
+            cause => (cause, None),
         };
         // The member may have started in the meantime.
         if silence.cause != Unreachable::Silent {
-            return (!contact.answers(socket).await).then_some(silence);
+            return (!has_answered(contact, socket).await).then_some(silence);
         }
     }
     Some(silence)
+}
+
+/// A member that completes the handshake has the right key, even if its answer to a call gets lost.
+async fn has_answered(contact: &Contact, socket: SocketAddr) -> bool {
+    contact.answers(socket).await || contact.is_connected(socket)
+}
+
+/// Returns the error that the node's own socket has had with a member. A firewall may treat that port unlike the free ones of
+/// [`examine`].
+async fn own_error(startup: &StartupConfig, server: &Server, address: &str) -> Option<PathError> {
+    let sockets = match address.parse() {
+        Ok(socket) => vec![socket],
+        Err(_) => startup.surroundings.names().resolve(address.to_owned()).await.ok()?,
+    };
+    sockets.into_iter().find_map(|socket| server.path_error(socket))
+}
+
+/// Lets an error take the place of the cause that was guessed for the member at `address`.
+fn add_error(silences: &mut Vec<Silence>, address: &str, error: &PathError) {
+    let explained = Silence::of_error(address, error);
+    // ICMP may have reported that some seconds ago, before the member started.
+    let may_be_old = explained.cause == Unreachable::Refused;
+    match silences.iter_mut().find(|silence| silence.address == address) {
+        Some(guessed) if !may_be_old || guessed.cause == Unreachable::Silent => *guessed = explained,
+        None if !may_be_old => silences.push(explained),
+        Some(_) | None => {}
+    }
 }
 
 async fn cause_at(startup: &StartupConfig, socket: SocketAddr) -> Unreachable {

@@ -150,6 +150,11 @@ impl Contact {
         self.client.node(socket).status().timeout(STATUS_TIMEOUT).once().await.is_ok()
     }
 
+    /// Returns whether a node at `socket` has completed the handshake, so that it has the same key.
+    pub(super) fn is_connected(&self, socket: SocketAddr) -> bool {
+        self.peer.process_at(socket).is_some()
+    }
+
     async fn ready_member(&self, cluster: u128, address: &str) -> Option<(SocketAddr, Status)> {
         self.member(cluster, address).await.filter(|(_, status)| status.ready)
     }

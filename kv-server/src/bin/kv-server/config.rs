@@ -115,6 +115,11 @@ pub(crate) struct RunArgs {
     /// longer. Cannot be combined with --lease-reads.
     #[arg(long, value_name = "TIME")]
     pub(crate) round_trip: Option<String>,
+    /// Send each UDP datagram by itself (no GSO), for network cards that lose batches
+    ///
+    /// Without this, a node finds such paths by itself, and tries batches again from time to time.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub(crate) no_udp_batching: Option<String>,
     /// Let clients cut, delay or damage the links of this node, for tests
     ///
     /// `kv-client status` shows it.
@@ -310,6 +315,7 @@ pub(crate) struct RunConfig {
     /// Format level above which this node does not let the cluster go.
     pub(crate) format_level_max: Option<u8>,
     pub(crate) listen: SocketAddr,
+    pub(crate) no_udp_batching: bool,
     pub(crate) http: Option<HttpConfig>,
     /// File for the audit log, if there is one.
     pub(crate) audit_file: Option<PathBuf>,
@@ -434,6 +440,7 @@ impl RunConfig {
             size,
             format_level_max,
             listen,
+            no_udp_batching: settings.no_udp_batching.is_on()?,
             http,
             audit_file,
             quota_file: settings.quota_file.checked(QuotaFile::open)?,

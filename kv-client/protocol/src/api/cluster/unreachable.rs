@@ -20,11 +20,32 @@ pub enum Unreachable {
     OtherKey = 5,
     /// One side refuses the peer certificate of the other.
     Certificate = 6,
+    /// The local firewall fails the sends.
+    Forbidden = 7,
+    /// The machine has no route to it.
+    NoRoute = 8,
+    /// Sends fail for another reason.
+    NotSent = 9,
+    /// ICMP refuses the datagrams, as it also does for a member that is down.
+    Refused = 10,
+    /// Its answers come from another address.
+    OtherSource = 11,
 }
 
 impl Unreachable {
-    const ALL: [Self; 6] =
-        [Self::Silent, Self::Unresolved, Self::UdpBlocked, Self::Mtu, Self::OtherKey, Self::Certificate];
+    const ALL: [Self; 11] = [
+        Self::Silent,
+        Self::Unresolved,
+        Self::UdpBlocked,
+        Self::Mtu,
+        Self::OtherKey,
+        Self::Certificate,
+        Self::Forbidden,
+        Self::NoRoute,
+        Self::NotSent,
+        Self::Refused,
+        Self::OtherSource,
+    ];
 
     /// Returns the counter that says this about a node.
     pub fn counter(self, node: u64) -> (String, u64) {
@@ -51,8 +72,13 @@ impl fmt::Display for Unreachable {
                 "its port is open for TCP but not for UDP, so a firewall blocks UDP, or etcd still runs there"
             }
             Self::Mtu => "only small packets reach it, so raise the MTU of the path to at least 1280",
-            Self::OtherKey => "it runs, but with another key, or only one of the two has a key",
+            Self::OtherKey => "it runs but ignores the handshake, as it would with another key, or if only one of the two has a key",
             Self::Certificate => "a peer certificate is refused, and the log says why",
+            Self::Forbidden => "the sender's own firewall refuses to send UDP there (Operation not permitted)",
+            Self::NoRoute => "the sender has no route to it",
+            Self::NotSent => "the sends fail, and the sender's log says why",
+            Self::Refused => "the network rejects the datagrams (ICMP), as a firewall or a wrong address does",
+            Self::OtherSource => "its answers come from another address, which the caller's log names",
         })
     }
 }

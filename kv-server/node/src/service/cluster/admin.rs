@@ -329,6 +329,8 @@ fn transport_counters(counters: &Counters) -> Vec<(String, u64)> {
         ("bytes_received", counters.bytes_received),
         ("packets_lost", counters.packets_lost),
         ("frames_retransmitted", counters.frames_retransmitted),
+        ("sends_failed", counters.sends_failed),
+        ("batching_failed", counters.batching_failed),
         ("requests_duplicate", counters.requests_duplicate),
         ("connections_established", counters.connections_established),
         ("connections_lost", counters.connections_lost),

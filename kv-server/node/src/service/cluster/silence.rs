@@ -4,26 +4,40 @@ use std::fmt;
 
 use kv_client_protocol::api::{Member, Unreachable};
 use parking_lot::Mutex;
+use rpc_core::peer::PathError;
 
 /// Member that does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Silence {
     pub(crate) address: String,
     pub(crate) cause: Unreachable,
-    /// Reason why a certificate is refused.
+    /// Sentence that says more than the cause: why a certificate is refused, or the error of the network.
     pub(crate) details: Option<String>,
 }
 
 impl Silence {
     /// Returns whether something has answered for the member.
     pub(crate) fn is_running(&self) -> bool {
-        !matches!(self.cause, Unreachable::Silent | Unreachable::Unresolved)
+        use Unreachable::{Certificate, Mtu, OtherKey, OtherSource, UdpBlocked};
+        matches!(self.cause, UdpBlocked | Mtu | OtherKey | Certificate | OtherSource)
+    }
+
+    /// Describes a member to which calls fail with `error`.
+    pub(crate) fn of_error(address: &str, error: &PathError) -> Self {
+        let cause = match error {
+            PathError::Forbidden(_) => Unreachable::Forbidden,
+            PathError::NoRoute(_) => Unreachable::NoRoute,
+            PathError::NotSent(_) => Unreachable::NotSent,
+            PathError::Refused(_) | PathError::Unreachable(_) => Unreachable::Refused,
+            PathError::OtherSource(_) => Unreachable::OtherSource,
+        };
+        Self { address: address.to_owned(), cause, details: Some(error.to_string()) }
     }
 }
 
 impl fmt::Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.details.as_ref().filter(|_| self.cause == Unreachable::Certificate) {
+        match &self.details {
             Some(details) => write!(f, "{} does not answer: {details}", self.address),
             None => write!(f, "{} does not answer: {}", self.address, self.cause),
         }
@@ -38,12 +52,17 @@ impl Silences {
         *self.0.lock() = silences;
     }
 
-    /// Returns a sentence for each member that runs and cannot be reached.
+    /// Returns a sentence for each member that may run and cannot be reached.
     pub(crate) fn sentences(&self) -> Vec<String> {
-        self.explained().iter().map(Silence::to_string).collect()
+        let explained = self.explained();
+        explained
+            .iter()
+            .filter(|silence| silence.cause != Unreachable::Refused)
+            .map(Silence::to_string)
+            .collect()
     }
 
-    /// Returns the same as counters of the status.
+    /// Returns the known causes as counters of the status.
     pub(crate) fn counters(&self, members: &[Member]) -> Vec<(String, u64)> {
         let counter = |silence: &Silence| {
             let member = members.iter().find(|member| member.address == silence.address)?;
@@ -52,9 +71,12 @@ impl Silences {
         self.explained().iter().filter_map(counter).collect()
     }
 
-    /// Leaves out members that are simply down, which the status shows anyway.
+    /// Leaves out members of which nothing is known but their silence, which the status shows anyway.
     fn explained(&self) -> Vec<Silence> {
         let all = self.0.lock();
-        all.iter().filter(|silence| silence.is_running()).cloned().collect()
+        all.iter()
+            .filter(|silence| !matches!(silence.cause, Unreachable::Silent | Unreachable::Unresolved))
+            .cloned()
+            .collect()
     }
 }

@@ -86,6 +86,7 @@ settings! {
     join: bool = boolean,
     lease_reads: bool = boolean,
     round_trip: Duration = values::round_trip,
+    no_udp_batching: bool = boolean,
     enable_faults: bool = boolean,
     key_file: PathBuf = path,
     insecure: bool = boolean,

@@ -168,8 +168,17 @@ async fn run_node(
         backups: config.backup.take().map(|backup| backups::options(&runtime, backup)),
         ..options_of(&runtime, &config, &console, http.as_ref())
     };
-    let RunConfig { server, listen, data, replace_lost, rebuild, allow_etcd_rollback, quota_file, .. } =
-        config;
+    let RunConfig {
+        server,
+        listen,
+        no_udp_batching,
+        data,
+        replace_lost,
+        rebuild,
+        allow_etcd_rollback,
+        quota_file,
+        ..
+    } = config;
     let id = server.node.id;
     let startup = StartupConfig {
         runtime: runtime.clone(),
@@ -193,7 +202,7 @@ async fn run_node(
     };
     let started = tokio::select! {
         biased;
-        started = start(&startup, listen, &console, &mut signals) => started,
+        started = start(&startup, listen, no_udp_batching, &console, &mut signals) => started,
         never = answer_during_repair => never,
     };
     let Some(server) = started? else { return Ok(()) };
@@ -287,6 +296,7 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
 async fn start(
     startup: &StartupConfig,
     listen: SocketAddr,
+    no_udp_batching: bool,
     console: &Console,
     signals: &mut Signals,
 ) -> Result<Option<Server>, Exit> {
@@ -294,6 +304,7 @@ async fn start(
     // Bind the socket first: if the port is in use, no folder must be left behind. Nothing is sent before
     // the identity is durable.
     let socket = UdpSocket::bind(listen).map_err(|error| Exit::Listen { address: listen, error })?;
+    let socket = if no_udp_batching { socket.without_batching() } else { socket };
     let disk = tokio::select! {
         biased;
         disk = open_disk(startup, data) => disk,
