@@ -113,6 +113,7 @@ impl Connect {
         let peer = Peer::builder(runtime.clone())
             .security(security)
             .config(transport)
+            .free_ports(UdpSocket::any)
             .start(UdpSocket::any().map_err(ConnectError::Socket)?)
             .map_err(|error| ConnectError::Socket(io::Error::other(error)))?;
         if let Some(keys) = keys {

@@ -134,7 +134,10 @@ impl<'a> Survey<'a> {
         // acknowledges no heartbeat.
         let follows = voter.id == leader.id || voter.ack_age_ms.is_some_and(|age| age < SILENCE_MS_MAX);
         if !follows {
-            let cause = Unreachable::of(leader, voter.id).map(|cause| format!(": {cause}"));
+            // A refusal is no news about a member that is down.
+            let cause =
+                Unreachable::of(leader, voter.id).filter(|it| *it != Unreachable::Refused || own.is_some());
+            let cause = cause.map(|cause| format!(": {cause}"));
             return Some(format!("does not answer the leader{}", cause.unwrap_or_default()));
         }
         let stored = voter.matched.unwrap_or_default();

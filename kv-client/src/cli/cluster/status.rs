@@ -82,6 +82,7 @@ impl Status {
             Format::Simple => {
                 let adding = |address: &str| context.line(&format!("member add {}", quote(address)));
                 let mut lines = vec![text(&asked, &learners, &roster, adding)];
+                lines.extend(context.path_errors().lines());
                 lines.extend(active::lines(&faults, &roster).iter().map(|line| format!("fault: {line}")));
                 lines.extend(quotas::lines(&quotas, QUOTAS_SHOWN));
                 lines.extend(backups.lines(&roster));
@@ -138,7 +139,10 @@ fn text(
                     notes.push(format!("{label}: {}", status.phase));
                 }
                 for member in &status.members {
-                    if let Some(cause) = Unreachable::of(status, member.id) {
+                    // A refusal is no news about a member that is down.
+                    let is_running = answered(asked).any(|other| other.id == member.id);
+                    let cause = Unreachable::of(status, member.id);
+                    if let Some(cause) = cause.filter(|cause| *cause != Unreachable::Refused || is_running) {
                         notes.push(format!(
                             "{label} does not reach {}: {cause}",
                             names::node(roster, member.id)

@@ -22,6 +22,7 @@ use rpc_core::rpc::Remote;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeyRing, Security};
 
+use super::path_errors::PathErrors;
 use super::settings::FileRole;
 use crate::cli::io::output::{ErrorObject, note, print_json};
 use crate::cli::io::trace_id::{TraceFlag, id_text};
@@ -206,8 +207,9 @@ impl Context {
         if tried.len() < self.client.endpoints().len() {
             let tried: Vec<_> = tried.iter().map(Endpoint::as_str).collect();
             return format!(
-                "no node answered (tried {}). The other endpoints have no address, or need a longer --timeout",
-                tried.join(",")
+                "no node answered (tried {}){}. The other endpoints have no address, or need a longer --timeout",
+                tried.join(","),
+                self.path_errors().suffix()
             );
         }
         self.silence()
@@ -224,17 +226,32 @@ impl Context {
     /// Returns the message for the case that no node has ever answered.
     pub(crate) fn silence(&self) -> String {
         let endpoints = self.endpoints();
-        let advice = match &self.key_file {
-            Some(_) => "Are the servers running, with the same key?",
-            None if endpoints == ENDPOINTS_DEFAULT => {
-                "`kv-server dev` starts a cluster here; --endpoints names another one"
-            }
-            None if self.client.endpoints().iter().any(|endpoint| endpoint.literal().is_none()) => {
-                "Are the names right, and the servers running? If they use a key, pass --key-file"
-            }
-            None => "Are the servers running? If they use a key, pass --key-file",
+        let errors = self.path_errors();
+        let has_names = self.client.endpoints().iter().any(|endpoint| endpoint.literal().is_none());
+        let question = if endpoints == ENDPOINTS_DEFAULT && self.key_file.is_none() {
+            "`kv-server dev` starts a cluster here; --endpoints names another one."
+        } else if has_names {
+            "Are the names right, and the servers running?"
+        } else {
+            "Are the servers running?"
         };
-        format!("no node answered (tried {endpoints}). {advice}{}", self.file_role.explanation())
+        // A node ignores a client without its key, so that is a possible cause wherever no other one is known.
+        let advice = match &self.key_file {
+            _ if errors.is_network_at_fault() => String::new(),
+            _ if errors.explain_all() => format!(". {}", question.trim_end_matches('.')),
+            Some(_) => ". Are the servers running, with the same key?".to_owned(),
+            None => format!(". {question} If the servers use a key, pass --key-file"),
+        };
+        format!(
+            "no node answered (tried {endpoints}){}{advice}{}",
+            errors.suffix(),
+            self.file_role.explanation()
+        )
+    }
+
+    /// Returns what the network has said about the nodes that do not answer.
+    pub(crate) fn path_errors(&self) -> PathErrors {
+        PathErrors::of(&self.peer)
     }
 
     /// Returns the service for sessions of the node at `address`.
@@ -303,6 +320,7 @@ fn connect(
     let peer = Peer::builder(runtime.clone())
         .security(security)
         .config(transport)
+        .free_ports(UdpSocket::any)
         .start(UdpSocket::any()?)
         .map_err(io::Error::other)?;
     let client = Client::builder(runtime.clone(), peer.clone())
