@@ -131,6 +131,7 @@ impl AppliedFault {
     fn state_of(&self, node: u64, nodes: &[u64]) -> Option<(NodeState, String)> {
         let (who, state, label) = match &self.fault {
             Fault::Kill(who) => (who, NodeState::Down, "killed"),
+            Fault::Recreate(who) => (who, NodeState::Down, "recreated"),
             Fault::PowerLoss(who) => (who, NodeState::Down, "no power"),
             Fault::Pause(who) | Fault::Suspend(who) => (who, NodeState::Down, "paused"),
             Fault::Disconnect(who) => (who, NodeState::Down, "no network"),

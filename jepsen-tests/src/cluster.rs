@@ -61,6 +61,11 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether some node loses its batches of datagrams. The end of the faults does not repair that.
+    fn loses_batches(&self) -> bool {
+        false
+    }
+
     /// Pauses the process of a client, or continues it. Does nothing if clients share the process of this
     /// program.
     fn pause_client(&self, _client: u64, _is_paused: bool) {}

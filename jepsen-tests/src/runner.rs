@@ -368,6 +368,9 @@ fn client_of<C: Cluster>(
     Ok(client.timeout(timeout).follow_leader(false).build())
 }
 
+/// Size of a value that travels in batches of datagrams, in bytes.
+const BATCHED_SIZE: usize = 100_000;
+
 /// Waits until a write and a read through every node succeed. Returns the time that took, or `None` if it did
 /// not happen in time.
 async fn serves_again<C: Cluster>(
@@ -377,11 +380,12 @@ async fn serves_again<C: Cluster>(
 ) -> Result<Option<Duration>, ClusterError> {
     let started = clock.now();
     let deadline = started + options.recovery_max;
+    let value = if cluster.loses_batches() { vec![b'x'; BATCHED_SIZE] } else { b"alive".to_vec() };
     for node in cluster.nodes() {
         let client = client_of(cluster, 100 + node, node, options.timeout)?;
         loop {
             let key = format!("probe/{node}");
-            let put = client.put(key.clone().into_bytes(), &b"alive"[..]).await;
+            let put = client.put(key.clone().into_bytes(), value.clone()).await;
             if matches!(put, kv_client::Outcome::Committed { .. })
                 && client.get(key.into_bytes()).await.is_ok()
             {

@@ -23,7 +23,7 @@ use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
 use rpc_core::security::{Security, SharedKey};
-use rpc_core::sim::{Capacity, CapacityHits, World};
+use rpc_core::sim::{Capacity, CapacityHits, MiddleboxHits, World};
 
 use self::port::SimPort;
 use super::leadership::{Leadership, Terms};
@@ -126,6 +126,9 @@ struct State {
     /// Faults since the disks were last healed.
     disk_faults: DiskFaults,
     are_links_narrow: bool,
+    /// Nodes whose sends fail, and those whose batches of datagrams vanish.
+    failing_sends: BTreeSet<u64>,
+    dropping_batches: BTreeSet<u64>,
     are_clocks_drifting: bool,
     /// Number of steps of the plan so far.
     step_count: u64,
@@ -638,7 +641,8 @@ impl Cluster for SimCluster {
         let number = CLIENTS + client;
         let runtime = self.world.start(number);
         let socket = self.world.bind(number, address(number));
-        let peer = Peer::builder(runtime.clone()).security(self.security.clone()).start(socket);
+        let peer = Peer::builder(runtime.clone()).security(self.security.clone());
+        let peer = peer.free_ports(self.world.free_ports(number)).start(socket);
         Ok((runtime, peer.map_err(|error| ClusterError(error.to_string()))?))
     }
 
@@ -664,6 +668,10 @@ impl Cluster for SimCluster {
         self.options.has_small_history
     }
 
+    fn loses_batches(&self) -> bool {
+        !self.state().dropping_batches.is_empty()
+    }
+
     fn pause_client(&self, client: u64, is_paused: bool) {
         let number = CLIENTS + client;
         if is_paused { self.world.pause(number) } else { self.world.resume(number) }
@@ -684,7 +692,23 @@ impl Cluster for SimCluster {
                 self.set_links();
             }
             Fault::Narrow(rate) => self.narrow_links(*rate),
+            Fault::FailSends(who) => {
+                let nodes = &mut self.state().failing_sends;
+                nodes.extend(resolve(who));
+                self.world.fail_sends(nodes.iter().copied());
+            }
+            Fault::DropBatches(who) => {
+                let nodes = &mut self.state().dropping_batches;
+                nodes.extend(resolve(who));
+                self.world.drop_batches(nodes.iter().copied());
+            }
+            Fault::Recreate(who) => {
+                self.kill(&resolve(who));
+                resolve(who).into_iter().for_each(|node| self.world.recreate_behind_nat(address(node)));
+            }
             Fault::HealLinks => {
+                self.state().failing_sends.clear();
+                self.world.fail_sends([]);
                 self.state().links = LinkState::default();
                 self.state().are_links_narrow = false;
                 self.world.widen_links();
@@ -762,6 +786,10 @@ impl Cluster for SimCluster {
         let mut others = self.state().hits.clone();
         let CapacityHits { overflowed, too_large, .. } = self.world.capacity_hits();
         others.insert(FaultKind::Narrow, overflowed + too_large);
+        let MiddleboxHits { stale, batches, failed } = self.world.middlebox_hits();
+        others.insert(FaultKind::StaleNat, stale);
+        others.insert(FaultKind::LostBatches, batches);
+        others.insert(FaultKind::SendErrors, failed);
         let disks = |count: fn(&SimDisk) -> u64| self.disks.values().map(count).sum::<u64>();
         others.insert(FaultKind::Cut, disks(|disk| disk.cut_count(&CUT_POINTS)));
         others.insert(FaultKind::Install, disks(|disk| disk.cut_count(&[CutPoint::Switched])));

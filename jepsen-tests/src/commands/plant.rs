@@ -49,7 +49,15 @@ fn bugs() -> Vec<Bug> {
         &kv_server::plant::accident_bugs(),
     ]
     .concat();
-    [&plant::BUGS[..], &of_node, &kv_client::plant::BUGS, &of_server, kv_client::plant::CLONE_BUGS].concat()
+    [
+        &plant::BUGS[..],
+        &plant::PATH_BUGS,
+        &of_node,
+        &kv_client::plant::BUGS,
+        &of_server,
+        kv_client::plant::CLONE_BUGS,
+    ]
+    .concat()
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
@@ -120,6 +128,9 @@ fn start(bug: &Bug, args: &Args) -> io::Result<Child> {
     if raft_node::plant::HEALTH_BUGS.contains(bug) {
         // A seed has only a few of these long faults, and most kinds change no claim.
         command.args(["--faults", "stalled-disk,partition,bridge"]);
+    }
+    if plant::PATH_BUGS.contains(bug) {
+        command.args(["--faults", "stale-nat,lost-batches"]);
     }
     if bug.name == "two-are-a-quorum" {
         // It takes a leader that is cut off together with one follower.

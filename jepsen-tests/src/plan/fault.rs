@@ -26,6 +26,13 @@ pub enum Fault {
     LinksOf(u64, LinkPolicy),
     /// All links between nodes are limited to this many bytes per second.
     Narrow(u64),
+    /// All sends of the nodes fail with an error, as under a rule of their firewalls.
+    FailSends(Who),
+    /// From now on, the network cards of the nodes drop every batch of datagrams.
+    DropBatches(Who),
+    /// The nodes are killed, and will start on new machines behind their addresses. The NAT entries of those who have called
+    /// them stay, and lead nowhere.
+    Recreate(Who),
     /// All links are healthy again.
     HealLinks,
     /// The nodes are killed. Unsynced data may be lost if the cluster can simulate that.
@@ -162,6 +169,9 @@ impl fmt::Display for Fault {
             Self::Links(policy) => write!(f, "links:{}", Shown(policy)),
             Self::LinksOf(node, policy) => write!(f, "links of {node}:{}", Shown(policy)),
             Self::Narrow(rate) => write!(f, "links carry {} KB/s", rate / 1_000),
+            Self::FailSends(who) => write!(f, "sends fail: {who}"),
+            Self::DropBatches(who) => write!(f, "batches of datagrams vanish from now on: {who}"),
+            Self::Recreate(who) => write!(f, "recreate {who} behind NAT"),
             Self::HealLinks => f.write_str("heal links"),
             Self::Kill(who) => write!(f, "kill {who}"),
             Self::PowerLoss(who) => write!(f, "the power of {who} goes"),

@@ -44,6 +44,8 @@ pub enum FaultKind {
     Truncate,
     /// Datagrams arrive again seconds later.
     Replay,
+    /// Sends fail with an error.
+    SendErrors,
     /// Links have a low rate and a short queue.
     Narrow,
     /// Nodes are killed and restarted: one, the leader, a majority, or all. In simulations this includes a
@@ -84,11 +86,16 @@ pub enum FaultKind {
     /// Bits are flipped on the disk of a node, which is then rebuilt from the other nodes. The fault counts
     /// if the node detected it.
     Flip,
+    /// Network cards drop batches of datagrams, for the rest of the run.
+    LostBatches,
+    /// Nodes are recreated behind virtual addresses, and the NAT entries that lead to them go stale. They expire only after
+    /// a pause in their traffic.
+    StaleNat,
 }
 
 impl FaultKind {
     /// All kinds, with their names.
-    pub const ALL: [(Self, &'static str); 32] = [
+    pub const ALL: [(Self, &'static str); 35] = [
         (Self::Partition, "partition"),
         (Self::Isolate, "isolate"),
         (Self::OneWay, "one-way"),
@@ -103,6 +110,7 @@ impl FaultKind {
         (Self::Corrupt, "corrupt"),
         (Self::Truncate, "truncate"),
         (Self::Replay, "replay"),
+        (Self::SendErrors, "send-errors"),
         (Self::Narrow, "narrow"),
         (Self::Kill, "kill"),
         (Self::PowerLoss, "power-loss"),
@@ -121,6 +129,8 @@ impl FaultKind {
         (Self::Transfer, "transfer"),
         (Self::Members, "members"),
         (Self::Flip, "flip"),
+        (Self::LostBatches, "lost-batches"),
+        (Self::StaleNat, "stale-nat"),
     ];
 
     /// Returns whether this kind affects links instead of nodes.
@@ -157,6 +167,9 @@ impl FaultKind {
                 | Self::ClockRate
                 | Self::ClockJump
                 | Self::Suspend
+                | Self::SendErrors
+                | Self::LostBatches
+                | Self::StaleNat
         )
     }
 
@@ -172,7 +185,13 @@ impl FaultKind {
             Fault::Restart => {
                 matches!(
                     self,
-                    Self::Kill | Self::PowerLoss | Self::Cut | Self::Install | Self::Disk | Self::Rolling
+                    Self::Kill
+                        | Self::PowerLoss
+                        | Self::Cut
+                        | Self::Install
+                        | Self::Disk
+                        | Self::Rolling
+                        | Self::StaleNat
                 )
             }
             Fault::HealDisks => matches!(self, Self::DiskFull | Self::SlowDisk | Self::StalledDisk),
@@ -180,7 +199,7 @@ impl FaultKind {
             Fault::Connect => self == Self::Disconnect,
             Fault::Resume => self == Self::Pause,
             Fault::Wake => self == Self::Suspend,
-            Fault::Done => self == Self::Transfer,
+            Fault::Done => matches!(self, Self::Transfer | Self::LostBatches),
             Fault::Return => self == Self::Members,
             Fault::Rebuild => self == Self::Flip,
             _ => false,
@@ -250,6 +269,9 @@ impl FaultKind {
             Self::Corrupt => links(LinkPolicy { corrupt: share(random, 20_000, 200_000), ..HEALTHY }),
             Self::Truncate => links(LinkPolicy { truncate: share(random, 10_000, 150_000), ..HEALTHY }),
             Self::Replay => links(LinkPolicy { replay: share(random, 50_000, 400_000), ..HEALTHY }),
+            Self::SendErrors => (Fault::FailSends(Who::draw(nodes, random)), Fault::HealLinks),
+            Self::LostBatches => (Fault::DropBatches(Who::draw(nodes, random)), Fault::Done),
+            Self::StaleNat => (Fault::Recreate(Who::draw(nodes, random)), Fault::Restart),
             Self::Narrow => (Fault::Narrow(random.between(5_000, 50_000)), Fault::HealLinks),
             Self::Kill => (Fault::Kill(Who::draw(nodes, random)), Fault::Restart),
             Self::PowerLoss => (Fault::PowerLoss(Who::draw(nodes, random)), Fault::Restart),

@@ -190,6 +190,7 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
     }
     let lists = [
         rpc_core::plant::BUGS.len(),
+        rpc_core::plant::PATH_BUGS.len(),
         raft_node::plant::BUGS.len(),
         raft_node::plant::LIFECYCLE_BUGS.len(),
         raft_node::plant::HEALTH_BUGS.len(),

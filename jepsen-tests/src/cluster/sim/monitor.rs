@@ -174,6 +174,7 @@ impl SimCluster {
         let links = &state.links;
         let disks = &state.disk_faults;
         let has_link_faults = state.are_links_narrow
+            || !state.failing_sends.is_empty()
             || !links.cut.is_empty()
             || links.policy.is_some()
             || !links.policies.is_empty();
