@@ -657,8 +657,11 @@ class AsyncClient:
             return f"no node served the request (tried {tried}): {tally.failure}"
         if not any(endpoint.addresses for endpoint in self._endpoints):
             return f"no address was found for {tried}"
+        causes = "; ".join(self._nodes.causes())
         if self._nodes.was_reached():
-            return f"no node answered in time (tried {tried})"
+            return f"no node answered in time (tried {tried}){': ' if causes else ''}{causes}"
+        if causes:
+            return f"no node answered (tried {tried}): {causes}{self._settings_hint}"
         key = "with the same key" if self._key else "without a key file"
         return f"no node answered (tried {tried}): are the nodes running, {key}?{self._settings_hint}"
 

@@ -10,6 +10,7 @@ from . import native
 from .key_file import READ_INTERVAL, KeyFile, Keys, UserKey
 from .rpc.connection import Address, Connection
 from .rpc.errors import RpcError
+from .rpc.paths import Paths
 from .rpc.peer import Peer
 
 ENDPOINTS = "127.0.0.1:7301,127.0.0.1:7302,127.0.0.1:7303"
@@ -190,7 +191,9 @@ class Nodes:
         family, any_address = (socket.AF_INET, "0.0.0.0") if len(address) == 2 else (socket.AF_INET6, "::")
         task = self.peers.get(family)
         if not task or is_over(task) and result_of(task) is None:
-            task = self.peers[family] = shared(_peer(self.keys).bind((any_address, 0), family))
+            peer = _peer(self.keys)
+            peer.paths = Paths(peer)
+            task = self.peers[family] = shared(peer.bind((any_address, 0), family))
         peer = await asyncio.shield(task)
         # The last connection may have ended because its key was dropped.
         self._follow_key_file(0)
@@ -214,6 +217,12 @@ class Nodes:
     def was_reached(self) -> bool:
         """Whether any node ever took a connection."""
         return any(result_of(task) for task in self.connections.values())
+
+    def causes(self) -> list[str]:
+        """Returns the known reasons why endpoints are silent."""
+        addresses = dict.fromkeys(address for endpoint in self.endpoints for address in endpoint.addresses)
+        paths = [peer.paths for peer in map(result_of, self.peers.values()) if peer and peer.paths]
+        return [cause for address in addresses for it in paths if (cause := it.cause(address))]
 
     def close(self) -> None:
         self.is_closed = True

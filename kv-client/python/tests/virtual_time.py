@@ -1,4 +1,4 @@
-"""An event loop whose time does not depend on the speed of the machine. It serves fake nodes, not sockets or threads."""
+"""An event loop whose time does not depend on the speed of the machine. It serves fake nodes, but no threads."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Awaitable
 from typing import Any, Callable
 
 TURN = 1e-6  # seconds that each turn of the loop takes, so that rounding cannot keep the clock just before a deadline
+DELIVERY_TIME = 0.002  # real seconds that a busy kernel may take to deliver a datagram on the loopback interface
 
 
 class Clock(selectors.DefaultSelector):
@@ -22,9 +23,17 @@ class Clock(selectors.DefaultSelector):
         return super().select(0)
 
 
+class SocketClock(Clock):
+    """A clock that stands still while a socket has something to read."""
+
+    def select(self, timeout: float | None = None) -> Any:
+        ready = selectors.DefaultSelector.select(self, 0 if timeout == 0 else DELIVERY_TIME)
+        return super().select(0 if ready else timeout)
+
+
 class Loop(asyncio.SelectorEventLoop):
-    def __init__(self) -> None:
-        self.clock = Clock()
+    def __init__(self, clock: Clock) -> None:
+        self.clock = clock
         super().__init__(self.clock)
 
     def time(self) -> float:
@@ -35,12 +44,12 @@ def now() -> float:
     return asyncio.get_running_loop().time()
 
 
-def in_virtual_time(test: Callable[[Any], Awaitable[None]]) -> Callable[[Any], None]:
+def in_virtual_time(test: Callable[[Any], Awaitable[None]], clock: type[Clock] = Clock) -> Callable[[Any], None]:
     """Runs an asynchronous test on a loop of its own."""
 
     @functools.wraps(test)
     def run(self: Any) -> None:
-        loop = Loop()
+        loop = Loop(clock())
         try:
             loop.run_until_complete(test(self))
         finally:
@@ -48,6 +57,11 @@ def in_virtual_time(test: Callable[[Any], Awaitable[None]]) -> Callable[[Any], N
             loop.close()
 
     return run
+
+
+def in_virtual_time_with_sockets(test: Callable[[Any], Awaitable[None]]) -> Callable[[Any], None]:
+    """The same for a test whose own sockets exchange datagrams."""
+    return in_virtual_time(test, SocketClock)
 
 
 async def cancel_other_tasks() -> None:

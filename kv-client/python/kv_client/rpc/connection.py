@@ -12,6 +12,7 @@ from .errors import Code, Outcome, RpcError, read_answer
 from .messages import Incoming, Outgoing
 from .packets import Packets
 from .params import Params
+from .paths import Paths
 from .restores import RestoreWatch
 from .wire import (
     ACKNOWLEDGED_SIZE,
@@ -117,6 +118,7 @@ class Owner(Protocol):
 
     params: Params
     rotate_after: int  # packets
+    paths: Optional[Paths]
 
     def transmit(self, datagram: bytes, address: Address) -> None: ...
 
@@ -353,6 +355,8 @@ class Connection:
         if wants_acknowledgement(frames):
             data = data.ljust(ACKNOWLEDGED_SIZE - SHORT_HEADER - TAG, b"\0")
             self.expect()
+            if self.peer.paths:
+                self.peer.paths.expect(self.address)
             self.sent[number], self.last_sent = SentPacket(now, frames, self.packets.phase), now
         if self.phase_acked and number - self.phase_started >= self.peer.rotate_after:
             self.packets.rotate()
@@ -369,6 +373,8 @@ class Connection:
         data = self.packets.open(datagram, number)
         if data is None:
             return
+        if self.peer.paths:
+            self.peer.paths.on_heard(self.address)
         if self.ended:
             self._close_again()
             return
@@ -578,6 +584,8 @@ class Connection:
         if self.sent and now >= self._probe_at():
             self.expiries, self.probes = min(self.expiries + 1, 10), 2
             self._send_again(list(self.sent)[:2])
+            if self.peer.paths and not self.restores.is_restored():
+                self.peer.paths.on_overdue(self.address, self.probe_timeout())
         if now >= self._silence_at():
             self._on_silence(now)
         self.flush()

@@ -12,13 +12,12 @@ from .connection import Address, Connection
 from .errors import Code, Outcome, RpcError
 from .packets import INSECURE, SHARED_KEY, Clear, Handshake
 from .params import Params
+from .paths import BACKLOG_MAX, DATAGRAM_SIZE_MAX, Paths
 from .restores import RestoreWatch
 from .wire import INIT, REPLY, RETRY, VERSIONS, Long, Malformed, Reader, setup_packet, u
 
 SETUP_TIMEOUT = 5.0
 RETRIES_MAX = 4
-BACKLOG_MAX = 128  # datagrams that one turn of the event loop reads
-DATAGRAM_SIZE_MAX = 65_535
 
 AnyPeer = TypeVar("AnyPeer", bound="Peer")
 
@@ -80,6 +79,8 @@ class Peer(asyncio.DatagramProtocol):
         self.connections: dict[int, Connection] = {}
         self.transport: Optional[asyncio.DatagramTransport] = None
         self._socket: Optional[socket.socket] = None
+        self.paths: Optional[Paths] = None
+        """Changes the source port for silent peers. Without it, every datagram leaves from the bound socket."""
 
     async def bind(self: AnyPeer, address: Address = ("127.0.0.1", 0), family: int = socket.AF_INET) -> AnyPeer:
         own = socket.socket(family, socket.SOCK_DGRAM)
@@ -99,24 +100,33 @@ class Peer(asyncio.DatagramProtocol):
                 connection.close()
         if self.transport:
             self.transport.close()
+        if self.paths:
+            self.paths.close()
 
     def forget(self, connection: Connection) -> None:
         self.connections.pop(connection.local, None)
+        if self.paths:
+            self.paths.expire_unused()
 
     # --- datagrams ---------------------------------------------------------------------------------------------------
 
     def transmit(self, datagram: bytes, address: Address) -> None:
         if self.transport and not self.transport.is_closing():
-            self.transport.sendto(datagram, address)
+            if self.paths:
+                self.paths.send(datagram, address, self.transport)
+            else:
+                self.transport.sendto(datagram, address)
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
 
-    def error_received(self, _: Exception) -> None:
+    def error_received(self, error: Exception) -> None:
         """A datagram that could not be sent counts as lost."""
+        if self.paths:
+            self.paths.on_send_error(error)
 
     def datagram_received(self, datagram: bytes, address: Address) -> None:
-        self.on_datagram(datagram, address)
+        self._on_main_socket(datagram, address)
 
         # asyncio reads one datagram per turn. While the loop is blocked, the other side repeats its packets, so a loop that
         # gets few turns would never reach the answer behind them.
@@ -124,7 +134,15 @@ class Peer(asyncio.DatagramProtocol):
             waiting = self._next_datagram()
             if not waiting:
                 break
-            self.on_datagram(*waiting)
+            self._on_main_socket(*waiting)
+
+    def _on_main_socket(self, datagram: bytes, address: Address) -> None:
+        if not (self.paths and self.paths.has_moved(address)):
+            self.on_datagram(datagram, address)
+
+    def _on_heard(self, address: Address) -> None:
+        if self.paths:
+            self.paths.on_heard(address)
 
     def _next_datagram(self) -> Optional[tuple[bytes, Address]]:
         try:
@@ -155,19 +173,26 @@ class Peer(asyncio.DatagramProtocol):
         for connection in list(self.connections.values()):
             if (connection.remote, connection.address) == (dcid, address) and number < connection.next_number:
                 if connection.packets.reset_token(datagram[:23]) == datagram[23:]:
+                    self._on_heard(address)
                     connection.on_reset()
 
     def on_setup(self, datagram: bytes, address: Address) -> None:
         packet = wire.read_long(datagram)
         attempt = self.attempts.get(packet.dcid)
-        if not attempt or attempt.address != address or attempt.connection.done() or attempt.restores.is_restored():
+        if not attempt or attempt.connection.done() or attempt.restores.is_restored():
             return
         if packet.version != wire.VERSION or wire.untagged(datagram) is None:
             return
+        if attempt.address != address:
+            if self.paths and packet.kind in (REPLY, RETRY):
+                self.paths.on_answer_from(attempt.address, address)
+            return
         if packet.kind == RETRY:
+            self._on_heard(address)
             self.on_retry(packet, attempt)
         elif packet.kind == REPLY and len(datagram) >= wire.SETUP_SIZE and packet.body.u(1) == self.mode:
             attempt.connection.set_result(self.on_reply(packet, attempt))
+            self._on_heard(address)
         elif packet.kind == VERSIONS:
             versions = [packet.body.u(4) for _ in range(packet.body.u(1))]
             if not self.key and wire.VERSION not in versions:
@@ -191,12 +216,16 @@ class Peer(asyncio.DatagramProtocol):
                 self._send_init(scid, attempt)
                 await asyncio.wait([attempt.connection], timeout=min(pause, deadline - loop.time()))
                 pause = min(1.0, 2 * pause)
+                if self.paths and not attempt.connection.done():
+                    self.paths.on_overdue(address)
                 if self.old_key and not attempt.old and not attempt.connection.done():
                     old = self._noise(True, self.old_key, scid, [wire.VERSION])
                     attempt.old = old, old.write(self.first_payload())
             return attempt.connection.result()
         finally:
             del self.attempts[scid]
+            if self.paths:
+                self.paths.expire_unused()
 
     def first_payload(self) -> bytes:
         return self.params.write()
@@ -210,6 +239,8 @@ class Peer(asyncio.DatagramProtocol):
         return Noise(self.mode, initiator, key, prologue(wire.VERSION, scid, versions))
 
     def _send_init(self, scid: int, attempt: Attempt) -> None:
+        if self.paths:
+            self.paths.expect(attempt.address)
         for message in [attempt.message, attempt.old[1]] if attempt.old else [attempt.message]:
             body = init_body([wire.VERSION], self.mode, attempt.cookie, message)
             self.transmit(setup_packet(INIT, wire.VERSION, 0, scid, body, padded=True), attempt.address)
