@@ -125,6 +125,16 @@ class SourcePorts(unittest.TestCase):
             self.assertEqual((len(node.first_seen), node.empty_datagrams), (1, []))
 
     @in_virtual_time_with_sockets
+    async def test_a_short_loss_changes_no_port(self) -> None:
+        async with network() as (nodes, node):
+            for _ in range(3):
+                await call(nodes, node)
+                await asyncio.sleep(2)
+                node.drops_all = True
+                asyncio.get_running_loop().call_later(0.2, setattr, node, "drops_all", False)
+            self.assertEqual((len(node.first_seen), node.empty_datagrams), (1, []))
+
+    @in_virtual_time_with_sockets
     async def test_an_open_call_migrates_and_other_peers_keep_their_port(self) -> None:
         async with network(2) as (nodes, stale, healthy):
             connection = await call(nodes, stale)
@@ -223,6 +233,8 @@ class SourcePorts(unittest.TestCase):
     async def test_the_old_socket_serves_if_no_other_can_be_opened(self) -> None:
         async with network() as (nodes, node):
             await call(nodes, node)
+            # Otherwise a retransmission of the node would wake a client whose timer has failed.
+            await asyncio.sleep(0.1)
             node.drops_all = True
             asyncio.get_running_loop().call_later(3, setattr, node, "drops_all", False)
             with mock.patch("socket.socket", side_effect=OSError(errno.EMFILE, "Too many open files")):
