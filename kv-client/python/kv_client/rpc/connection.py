@@ -12,6 +12,7 @@ from .errors import Code, Outcome, RpcError, read_answer
 from .messages import Incoming, Outgoing
 from .packets import Packets
 from .params import Params
+from .paths import Address as Address
 from .paths import Paths
 from .restores import RestoreWatch
 from .wire import (
@@ -44,8 +45,6 @@ from .wire import (
     read_frames,
     write_frame,
 )
-
-Address = Tuple[Any, ...]  # as the socket gives it
 
 ROOM = SETUP_SIZE - SHORT_HEADER - TAG  # for frames in a packet that every path carries
 ROOM_OF_A_PART = 1150

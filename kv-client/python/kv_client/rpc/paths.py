@@ -13,11 +13,9 @@ import asyncio
 import os
 import socket
 from collections import defaultdict
-from typing import TYPE_CHECKING
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from .connection import Address, Connection
-    from .peer import Peer
+Address = tuple[Any, ...]  # as the socket gives it
 
 SILENCE_MIN = 1.0  # seconds of silence before the first change of the port
 SILENCE_PROBE_TIMEOUTS = 3  # the same in probe timeouts; the longer one applies
@@ -30,6 +28,16 @@ CHECK_INTERVAL = 3.0  # seconds between ICMP checks
 CHECK_TIME = 1.0  # seconds for which a check waits for an ICMP error
 BACKLOG_MAX = 128  # datagrams that one turn of the event loop reads
 DATAGRAM_SIZE_MAX = 65_535
+
+
+class PathOwner(Protocol):
+    """The peer whose connections and setups use the paths."""
+
+    def on_datagram(self, datagram: bytes, address: Address) -> None: ...
+
+    def addresses_in_use(self) -> set[Address]: ...
+
+    def can_migrate(self, address: Address) -> bool: ...
 
 
 class IcmpCheck:
@@ -111,7 +119,7 @@ class Path:
 class Paths:
     """The paths of a `Peer` whose source port does not matter to its owner."""
 
-    def __init__(self, peer: Peer) -> None:
+    def __init__(self, peer: PathOwner) -> None:
         self._peer = peer
         self._loop = asyncio.get_running_loop()
         self._paths: defaultdict[Address, Path] = defaultdict(Path)
@@ -208,9 +216,7 @@ class Paths:
         if now >= silence.check_at:
             self._check(address, silence, now)
 
-        # The acceptor drops packets from another address until it has the first data packet.
-        is_pinned = any(not it.ended and it.received.largest() < 0 for it in self._connections(address))
-        if silence.is_move_due(now, probe_timeout) and not is_pinned:
+        if silence.is_move_due(now, probe_timeout) and self._peer.can_migrate(address):
             silence.move_at = now + (MOVE_PAUSE_FIRST if silence.move_at is None else MOVE_PAUSE)
             self._move(address, path)
 
@@ -249,17 +255,12 @@ class Paths:
         """Starts the expiry of each path without a connection or setup. Call it when one of these has ended."""
         if self._is_closed:
             return
-        used = {it.address for it in self._peer.attempts.values()}
-        used |= {it.address for it in self._peer.connections.values()}
-        for address in self._paths.keys() - used:
+        for address in self._paths.keys() - self._peer.addresses_in_use():
             path = self._paths[address]
             if not path.socket and not path.silence:
                 self._remove(address)
             elif not path.expiry:
                 path.expiry = self._loop.call_later(UNUSED_MAX, self._remove, address)
-
-    def _connections(self, address: Address) -> list[Connection]:
-        return [it for it in self._peer.connections.values() if it.address == address]
 
     def _remove(self, address: Address) -> None:
         path = self._paths.pop(address)

@@ -108,6 +108,18 @@ class Peer(asyncio.DatagramProtocol):
         if self.paths:
             self.paths.expire_unused()
 
+    def addresses_in_use(self) -> set[Address]:
+        """Returns the remote addresses of all setups and connections."""
+        return {it.address for it in self.attempts.values()} | {it.address for it in self.connections.values()}
+
+    def can_migrate(self, address: Address) -> bool:
+        """Returns whether each open connection to `address` has received a data packet.
+
+        Until then, the acceptor may drop packets from any other address than that of the setup.
+        """
+        connections = (it for it in self.connections.values() if it.address == address and not it.ended)
+        return all(it.received.largest() >= 0 for it in connections)
+
     # --- datagrams ---------------------------------------------------------------------------------------------------
 
     def transmit(self, datagram: bytes, address: Address) -> None:
