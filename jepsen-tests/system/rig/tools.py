@@ -59,6 +59,10 @@ def kube_apiserver() -> Path:
     return conda("kubernetes-server=1.34") / "kube-apiserver"
 
 
+def nft() -> Path:
+    return system("nft", "nftables")
+
+
 def chromium() -> Path:
     return system("chromium", "chromium", "fonts-dejavu-core")
 

@@ -1,0 +1,1 @@
+"""UDP behind NAT, faulty network cards and firewalls, with real nftables."""
