@@ -10,6 +10,9 @@ from .machines import CLIENT, NAMESPACES, PORT, Machine, RoutedCluster
 
 pytestmark = [NAMESPACES, pytest.mark.gate]
 
+# A guess about a silent member mentions a firewall too.
+REFUSAL = "firewall refuses"
+
 
 def assert_both_clients_name(cause: str, machine: Machine, endpoint: str) -> None:
     rig = machine.rig
@@ -43,8 +46,8 @@ def test_the_log_and_the_status_name_a_refusal_by_the_firewall_of_a_node(rig: Ri
 
     cluster.machines[node].refuse_sends(f"ip daddr != {cluster.client.address}")
     cluster.processes[node].wait_for_output("Operation not permitted", 30)
-    eventually("the cause in the status", lambda: cluster.kv("status", code=None, says="firewall"), 30)
+    eventually("the cause in the status", lambda: cluster.kv("status", code=None, says=REFUSAL), 30)
 
     cluster.machines[node].allow_sends()
     eventually("a healthy cluster", lambda: cluster.kv("status", "--check"))
-    eventually("a status without the cause", lambda: not cluster.kv("status").says("firewall"))
+    eventually("a status without the cause", lambda: not cluster.kv("status").says(REFUSAL))
