@@ -1,9 +1,11 @@
 """The cluster of docker-compose.yml."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
+from network.clients import RunningClients
 from readme.commands import BUILD_SECONDS, commands
 from readme.rollback import see_a_rollback
 from rig import TOP, Rig, eventually
@@ -11,6 +13,9 @@ from rig import TOP, Rig, eventually
 from .compose import NODES, Compose
 
 pytestmark = pytest.mark.timeout(BUILD_SECONDS)
+
+# The engine would give recreated containers the addresses that they had.
+OTHER_ADDRESSES = {f"node{node}": {"networks": {"cluster": {"ipv4_address": f"198.18.77.1{node}"}}} for node in NODES}
 
 
 @pytest.mark.gate
@@ -33,6 +38,23 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
     for host in ("127.0.0.1:7380", "localhost:7380", "[::1]:7380"):
         assert member_urls(rig, host) == outside
     assert member_urls(rig, "placeholder")[0] == outside[0] + inside[0]
+
+    # A scenario of its own would cost the gate another cluster.
+    recreate_under_running_clients(compose)
+
+
+def recreate_under_running_clients(compose: Compose) -> None:
+    rig = compose.rig
+    published = {"KV_ENDPOINTS": ",".join(f"127.0.0.1:730{node}" for node in NODES)}
+    clients = RunningClients(rig, published)
+    rig.run(rig.kv_client, "put", "greeting", "before", "--timeout=60s", env=published)
+    clients.wait_for("before")
+
+    compose.override(json.dumps({"services": OTHER_ADDRESSES}))
+    compose.run("up", "-d", "--force-recreate")
+    rig.run(rig.kv_client, "put", "greeting", "afterwards", "--timeout=60s", env=published)
+    clients.wait_for("afterwards")
+    assert rig.run(rig.kv_client, "get", "a", env=published).stdout.strip() == "1"
 
 
 def member_urls(rig: Rig, host: str) -> list[list[str]]:
