@@ -149,6 +149,17 @@ class SourcePorts(unittest.TestCase):
             self.assertEqual(len(healthy.first_seen), 1)
 
     @in_virtual_time_with_sockets
+    async def test_a_path_that_carries_only_the_packets_of_the_node_is_silent(self) -> None:
+        async with network() as (nodes, node):
+            await call(nodes, node)
+            node.drops_data = True
+            (accepted,) = node.connections.values()
+            accepted.ping()
+            with self.assertRaises(RpcError):
+                await (await nodes.connect(node.address)).call("any", timeout=2)
+            self.assertEqual(len(node.first_seen), 2)
+
+    @in_virtual_time_with_sockets
     async def test_a_slow_path_gets_three_probe_timeouts(self) -> None:
         async with network() as (nodes, node):
             connection = await call(nodes, node)

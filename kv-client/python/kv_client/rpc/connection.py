@@ -356,6 +356,9 @@ class Connection:
             self.expect()
             if self.peer.paths:
                 self.peer.paths.expect(self.address)
+                # Not at the probe timeout itself, which each further request postpones.
+                if self.expiries:
+                    self.peer.paths.on_overdue(self.address, self.probe_timeout())
             self.sent[number], self.last_sent = SentPacket(now, frames, self.packets.phase), now
         if self.phase_acked and number - self.phase_started >= self.peer.rotate_after:
             self.packets.rotate()
@@ -372,8 +375,6 @@ class Connection:
         data = self.packets.open(datagram, number)
         if data is None:
             return
-        if self.peer.paths:
-            self.peer.paths.on_heard(self.address)
         if self.ended:
             self._close_again()
             return
@@ -506,9 +507,17 @@ class Connection:
                 self._on_acknowledged(frame)
         if newly:
             self.expiries = 0
+            self._on_answered()
             growth = len(newly) if self.window < self.threshold else len(newly) / self.window
             self.window = min(WINDOW_MAX, self.window + growth)
         self._detect_loss(now)
+
+    def _on_answered(self) -> None:
+        """Only an acknowledgement ends a silence: a path can break in one direction."""
+        if self.peer.paths:
+            self.peer.paths.on_heard(self.address)
+            if self.sent:
+                self.peer.paths.expect(self.address)
 
     def _on_acknowledged(self, frame: Frame) -> None:
         if isinstance(frame, Ack):
@@ -583,8 +592,6 @@ class Connection:
         if self.sent and now >= self._probe_at():
             self.expiries, self.probes = min(self.expiries + 1, 10), 2
             self._send_again(list(self.sent)[:2])
-            if self.peer.paths and not self.restores.is_restored():
-                self.peer.paths.on_overdue(self.address, self.probe_timeout())
         if now >= self._silence_at():
             self._on_silence(now)
         self.flush()

@@ -4,7 +4,7 @@ A NAT or a firewall can keep a stale entry for a pair of ports, and each retrans
 client sends to a silent peer from a new source port. Open connections migrate: the peer validates the new address with
 PATH_CHALLENGE, and their calls go on.
 
-Silence is checked only when a retransmission is due, so a healthy path costs no further packet or timer.
+Silence is checked only after a retransmission was due, so a healthy path costs no further packet or timer.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ class IcmpCheck:
 
 
 class Silence:
-    """A period without a valid packet, from the first packet that needed an answer. Times are those of the loop."""
+    """A period without an answer, from the first packet that needed an answer. Times are those of the loop."""
 
     def __init__(self, now: float) -> None:
         self.since = now
@@ -195,7 +195,7 @@ class Paths:
             path.silence = Silence(self._loop.time())
 
     def on_heard(self, address: Address) -> None:
-        """Notes a valid packet of the peer."""
+        """Notes that the peer has answered a packet."""
         if path := self._paths.get(address):
             path.end_silence()
 
@@ -206,7 +206,7 @@ class Paths:
             path.silence.answered_from = source
 
     def on_overdue(self, address: Address, probe_timeout: float = 0.0) -> None:
-        """Acts on a long silence. Call it before a retransmission, which then leaves from the new port."""
+        """Acts on a long silence. Call it before a packet is sent, which then leaves from the new port."""
         path = self._paths.get(address)
         if self._is_closed or not path or not path.silence:
             return
