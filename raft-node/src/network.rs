@@ -26,7 +26,7 @@ use self::distance::Distance;
 use self::messages::{Denied, Envelope, Header, KnownCommit, Supported, VERSION};
 use self::pace::Pace;
 use self::resolver::KnownAddresses;
-use self::return_paths::ReturnPaths;
+use self::return_paths::{ReturnPaths, Route};
 pub(crate) use self::roles::{RoleView, Roles, deposed};
 use self::traffic::Traffic;
 use self::transfers::Transfers;
@@ -324,8 +324,18 @@ impl Network {
             return self.hello(address, introduction, deadline).await;
         };
         resolver::known(&*self.resolver, &self.runtime, address, deadline).await;
-        self.send(Callee::Node(incarnation, address), method::HELLO, Lane::Control, deadline, introduction)
-            .await
+        // A call that was sent before the address counted as silent would wait there for all of its time.
+        let mut patience = self.answer_timeout();
+        loop {
+            let until = deadline.min(self.runtime.now() + patience);
+            let callee = Callee::Node(incarnation, address);
+            match self.send(callee, method::HELLO, Lane::Control, until, introduction).await {
+                Err(CallError::Rpc(error)) if error.code == Code::Timeout && until < deadline => {
+                    patience *= 2
+                }
+                answer => return answer,
+            }
+        }
     }
 
     /// As [`Network::hello`], for a member, on any path to it.
@@ -385,12 +395,13 @@ impl Network {
         let Some(socket) = self.resolver.resolve(address) else {
             return Err(not_sent(format_args!("address of {address} not known yet")));
         };
-        let service = match callee {
-            Callee::At(_) => self.peer.remote(socket).at(SERVICE),
+        let Route { remote, suspect } = match callee {
+            Callee::At(_) => Route::plain(self.peer.remote(socket)),
             Callee::Node(incarnation, _) => {
-                self.return_paths.remote(&self.peer, incarnation, socket).at(SERVICE)
+                self.return_paths.route(&self.peer, incarnation, socket, self.runtime.now())
             }
         };
+        let service = remote.at(SERVICE);
         let call = || service.call(method, message).deadline(deadline).lane(lane).once();
         match call().await {
             // The receiver was restarted since it last answered, which only the first message reveals.
@@ -402,7 +413,17 @@ impl Network {
             }
             Err(error) if is_elsewhere(&error) => {
                 self.resolver.unanswered(address, socket);
+                if let (Callee::Node(incarnation, _), CallError::Method(_)) = (callee, &error) {
+                    self.return_paths.note_misled(incarnation, socket, self.runtime.now());
+                }
                 Err(error)
+            }
+            Ok(answer) => {
+                // The other two methods are answered by any node.
+                if let Some(clone) = suspect.filter(|_| !matches!(method, method::HELLO | method::LEVEL)) {
+                    self.return_paths.note_clone(clone);
+                }
+                Ok(answer)
             }
             answer => answer,
         }

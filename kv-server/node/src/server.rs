@@ -361,6 +361,11 @@ impl Server {
         self.peer.path_error(address)
     }
 
+    /// Returns whether this node's calls to `address` get no answer on any path.
+    pub(crate) fn is_cut_off_from(&self, address: SocketAddr) -> bool {
+        self.peer.silent_addresses().contains(&address)
+    }
+
     /// Returns the address of the socket.
     pub fn local_addr(&self) -> SocketAddr {
         self.peer.local_addr()

@@ -50,6 +50,22 @@ fn a_member_behind_a_stale_nat_entry_counts_for_the_quorum() {
 }
 
 #[test]
+fn a_member_is_reached_although_its_address_leads_to_another_one() {
+    on_cluster(5, 3, async |cluster: Cluster| {
+        let leader = cluster.leader(&ALL).await;
+        let [hidden, other] = others(leader)[..] else { unreachable!() };
+        cluster.crash(hidden);
+        cluster.world.recreate_behind_nat(address(hidden));
+        cluster.world.mislead(address(leader), address(hidden), address(other));
+        cluster.start(hidden).await;
+
+        let begun = cluster.clock.now();
+        cluster.eventually("the member", async || is_ready(&cluster, hidden).then_some(())).await;
+        assert!(cluster.clock.now() - begun < Duration::from_secs(3));
+    });
+}
+
+#[test]
 fn a_link_fault_holds_on_the_return_path() {
     let with_faults = |config: &mut ServerConfig| config.enable_faults = true;
     simulate(2, 3, with_faults, async |cluster: Cluster| {

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rpc_core::endpoint::ConnId;
@@ -22,6 +23,8 @@ struct Callers {
     by_incarnation: BTreeMap<u128, Caller>,
     /// Processes that ran beside the one at their member's address, or beside an earlier caller.
     clones: BTreeSet<u128>,
+    /// By incarnation: address at which another node has answered, and the time until which it is avoided.
+    misled: BTreeMap<u128, (SocketAddr, Instant)>,
 }
 
 #[derive(Debug)]
@@ -88,26 +91,49 @@ impl ReturnPaths {
         self.0.lock().by_incarnation.get(&incarnation).map(|caller| caller.connection)
     }
 
-    /// Returns the remote for the node of `incarnation`, whose address is `socket`.
-    pub(super) fn remote(&self, peer: &Peer, incarnation: u128, socket: SocketAddr) -> Remote {
-        match self.0.lock().other_path(peer, incarnation, socket) {
-            Some(connection) => peer.remote_or_back(socket, connection),
-            None => peer.remote(socket),
+    /// Returns the way to the node of `incarnation`, whose address is `socket`.
+    pub(super) fn route(&self, peer: &Peer, incarnation: u128, socket: SocketAddr, now: Instant) -> Route {
+        let all = self.0.lock();
+        // Without NAT, both connections take the same path.
+        let is_other_path = |caller: &&Caller| caller.from != socket && !all.clones.contains(&caller.process);
+        let Some(caller) = all.by_incarnation.get(&incarnation).filter(is_other_path) else {
+            return Route::plain(peer.remote(socket));
+        };
+        if all.misled.get(&incarnation).is_some_and(|(at, until)| *at == socket && now < *until)
+            && let Some(remote) = peer.remote_back(socket, caller.connection)
+        {
+            return Route::plain(remote);
         }
+        let has_rival = peer.process_at(socket).is_some_and(|there| there != caller.process);
+        Route {
+            remote: peer.remote_or_back(socket, caller.connection),
+            suspect: has_rival.then_some(caller.process),
+        }
+    }
+
+    /// Records that another node has answered a call for that of `incarnation` at `socket`. A stale NAT entry does that if its
+    /// target was given to the other one.
+    pub(super) fn note_misled(&self, incarnation: u128, socket: SocketAddr, now: Instant) {
+        let misled = &mut self.0.lock().misled;
+        misled.retain(|_, (_, until)| now < *until);
+        misled.insert(incarnation, (socket, now + MISLED_TIME));
+    }
+}
+
+/// Way to a node for one call.
+pub(super) struct Route {
+    pub(super) remote: Remote,
+    /// Process that has called as this node, although the call goes to another one. It is a clone if that one answers as this node.
+    pub(super) suspect: Option<u128>,
+}
+
+impl Route {
+    pub(super) const fn plain(remote: Remote) -> Self {
+        Self { remote, suspect: None }
     }
 }
 
 impl Callers {
-    fn other_path(&mut self, peer: &Peer, incarnation: u128, socket: SocketAddr) -> Option<ConnId> {
-        // Without NAT, both connections take the same path.
-        let caller = self.by_incarnation.get(&incarnation).filter(|caller| caller.from != socket)?;
-        let Caller { connection, process, since, .. } = *caller;
-        if peer.process_at(socket).is_some_and(|(there, heard)| there != process && heard > since) {
-            self.add_clone(process);
-        }
-        (!self.clones.contains(&process)).then_some(connection)
-    }
-
     fn add_clone(&mut self, process: u128) {
         if self.clones.insert(process) && self.clones.len() > CALLERS_MAX {
             let other = self.clones.iter().copied().find(|other| *other != process);
@@ -118,3 +144,5 @@ impl Callers {
 
 /// Nodes and clones that are remembered.
 const CALLERS_MAX: usize = 256;
+/// Time for which an address is avoided at which another node has answered. It outlasts a NAT entry of Linux.
+const MISLED_TIME: Duration = Duration::from_secs(240);

@@ -34,8 +34,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rpc_core_runtime::Runtime;
 use rpc_core_runtime::driver::{DatagramSocket, canonical};
-use rpc_core_runtime::{Instant, Runtime};
 use rpc_core_transport::endpoint::{self, ConnId, Endpoint};
 use rpc_core_transport::security::Security;
 use rpc_core_transport::wire::close;
@@ -150,6 +150,17 @@ impl Peer {
         Remote::with_root(Arc::new(Link::new(Arc::clone(&self.inner), target)), self.inner.root.clone())
     }
 
+    /// Returns the peer that belongs at `address`, over the connection `back` that it has opened, if that one works. For an address
+    /// at which somebody else answers.
+    #[doc(hidden)]
+    pub fn remote_back(&self, address: SocketAddr, back: ConnId) -> Option<Remote> {
+        let state = self.inner.lock();
+        let other = state.endpoint.connection(back).filter(|_| state.endpoint.takes_calls(back))?.remote;
+        state.announce_return_path(canonical(address), other);
+        let link = Link::new(Arc::clone(&self.inner), Target::Connection { conn: back, address: other });
+        Some(Remote::with_root(Arc::new(link), self.inner.root.clone()))
+    }
+
     /// Returns why calls to `address` have got no answer lately, if that is known.
     #[doc(hidden)]
     pub fn path_error(&self, address: SocketAddr) -> Option<PathError> {
@@ -162,12 +173,13 @@ impl Peer {
         self.inner.lock().paths.outages().collect()
     }
 
-    /// Returns the client id of the process that answers calls to `address`, and when it was last heard.
+    /// Returns the client id of the process that answers calls to `address` now.
     #[doc(hidden)]
-    pub fn process_at(&self, address: SocketAddr) -> Option<(u128, Instant)> {
+    pub fn process_at(&self, address: SocketAddr) -> Option<u128> {
         let state = self.inner.lock();
-        let info = state.endpoint.connection(*state.outgoing.get(&canonical(address))?)?;
-        info.established.then_some((info.client_id, info.heard))
+        let address = canonical(address);
+        let info = state.endpoint.connection(*state.outgoing.get(&address)?)?;
+        (info.established && !state.paths.has_outage(address)).then_some(info.client_id)
     }
 
     /// Returns the peer behind `name` as the only remote of this peer, which is closed when the last clone of

@@ -277,6 +277,14 @@ impl World {
         state.network.middleboxes.recreate(now, address);
     }
 
+    /// Lets the NAT entry from `source` to `destination` lead to the socket at `other` for good, as if that had got the machine
+    /// of a stale entry.
+    #[doc(hidden)]
+    pub fn mislead(&self, source: SocketAddr, destination: SocketAddr, other: SocketAddr) {
+        let mut state = self.shared.lock();
+        state.network.middleboxes.mislead(source, destination, other);
+    }
+
     /// Sets the nodes whose network cards drop every batch of datagrams.
     #[doc(hidden)]
     pub fn drop_batches(&self, nodes: impl IntoIterator<Item = NodeNumber>) {
@@ -289,7 +297,7 @@ impl World {
         self.shared.lock().network.middleboxes.failing_sends = nodes.into_iter().collect();
     }
 
-    /// Returns the effects of the three methods above so far.
+    /// Returns the effects of the middleboxes so far.
     #[doc(hidden)]
     pub fn middlebox_hits(&self) -> MiddleboxHits {
         self.shared.lock().network.middleboxes.hits

@@ -23,6 +23,7 @@ use crate::service::cluster::silence::Silence;
 pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
     let mut suspects_before = Vec::new();
     let mut logged = BTreeMap::new();
+    let mut port_suspects_before = Vec::new();
     loop {
         startup.runtime.sleep(INTERVAL).await;
         let suspects = suspects(startup, &server.node().status());
@@ -33,10 +34,14 @@ pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
 
         let mut silences = examine(startup, &lasting).await;
         for address in &lasting {
-            if let Some(error) = own_error(startup, server, address).await {
-                add_error(&mut silences, address, &error);
-            }
+            add_own_view(startup, server, address, &mut silences).await;
         }
+        // A member that has just started answers a new socket a moment before it answers the node's.
+        let is_of_port = |silence: &Silence| silence.cause == Unreachable::OwnPort;
+        let port_suspects: Vec<Silence> = silences.iter().filter(|it| is_of_port(it)).cloned().collect();
+        silences.retain(|silence| !is_of_port(silence) || port_suspects_before.contains(silence));
+        port_suspects_before = port_suspects;
+
         logged.retain(|address, _| lasting.contains(address));
         for silence in &silences {
             if logged.insert(silence.address.clone(), silence.clone()).as_ref() == Some(silence) {
@@ -106,14 +111,23 @@ async fn has_answered(contact: &Contact, socket: SocketAddr) -> bool {
     contact.answers(socket).await || contact.is_connected(socket)
 }
 
-/// Returns the error that the node's own socket has had with a member. A firewall may treat that port unlike the free ones of
-/// [`examine`].
-async fn own_error(startup: &StartupConfig, server: &Server, address: &str) -> Option<PathError> {
+/// Adds what the node's own socket knows about a member. A firewall or NAT may treat that port unlike the free ones of [`examine`].
+async fn add_own_view(startup: &StartupConfig, server: &Server, address: &str, silences: &mut Vec<Silence>) {
     let sockets = match address.parse() {
         Ok(socket) => vec![socket],
-        Err(_) => startup.surroundings.names().resolve(address.to_owned()).await.ok()?,
+        Err(_) => startup.surroundings.names().resolve(address.to_owned()).await.unwrap_or_default(),
     };
-    sockets.into_iter().find_map(|socket| server.path_error(socket))
+    if let Some(error) = sockets.iter().find_map(|socket| server.path_error(*socket)) {
+        return add_error(silences, address, &error);
+    }
+    let has_answered_others = silences.iter().all(|silence| silence.address != address);
+    // An injected fault looks the same.
+    if has_answered_others
+        && !startup.server.enable_faults
+        && sockets.iter().any(|socket| server.is_cut_off_from(*socket))
+    {
+        silences.push(Silence { address: address.to_owned(), cause: Unreachable::OwnPort, details: None });
+    }
 }
 
 /// Lets an error take the place of the cause that was guessed for the member at `address`.

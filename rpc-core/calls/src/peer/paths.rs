@@ -16,7 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use rpc_core_runtime::Instant;
-use rpc_core_transport::endpoint::{ConnId, PathNews};
+use rpc_core_transport::endpoint::{ConnId, ConnectionInfo, PathNews};
 use rpc_core_transport::plant;
 
 use super::path_error::PathError;
@@ -41,6 +41,8 @@ struct Path {
 
 #[derive(Debug, Default)]
 struct Outage {
+    /// Time at which it was noticed.
+    since: Instant,
     is_silent: bool,
     /// Known cause, and the time until which it is believed.
     error: Option<(PathError, Instant)>,
@@ -50,6 +52,12 @@ struct Outage {
     retries: Schedule,
     /// Address of the return path that is in use.
     returns_to: Option<SocketAddr>,
+}
+
+impl Outage {
+    fn at(now: Instant) -> Self {
+        Self { since: now, ..Self::default() }
+    }
 }
 
 /// Times of something that is repeated with growing pauses. The first time is at once.
@@ -117,7 +125,7 @@ impl Paths {
             PathNews::BatchesLost => return,
         };
         let Some(path) = self.touch(now, address) else { return };
-        let outage = path.outage.get_or_insert_default();
+        let outage = path.outage.get_or_insert_with(|| Outage::at(now));
         outage.is_silent |= is_silent;
         if outage.examinations.take(now, EXAMINATIONS) {
             steps.push(Step::Examine(address));
@@ -139,7 +147,7 @@ impl Paths {
     pub(super) fn on_error(&mut self, now: Instant, address: SocketAddr, error: PathError) {
         if let Some(path) = self.touch(now, address) {
             let until = now + error.lifetime();
-            path.outage.get_or_insert_default().error = Some((error, until));
+            path.outage.get_or_insert_with(|| Outage::at(now)).error = Some((error, until));
         }
     }
 
@@ -149,24 +157,36 @@ impl Paths {
         (now < *until).then_some(error)
     }
 
-    /// Returns the addresses that do not answer now.
+    /// Returns the addresses that do not answer now, and have no return path.
     pub(super) fn outages(&self) -> impl Iterator<Item = SocketAddr> {
-        self.troubled.iter().filter(|(_, path)| path.outage.is_some()).map(|(address, _)| *address)
+        self.troubled
+            .iter()
+            .filter(|(_, path)| path.outage.as_ref().is_some_and(|it| it.returns_to.is_none()))
+            .map(|(address, _)| *address)
     }
 
     pub(super) fn has_outage(&self, address: SocketAddr) -> bool {
         self.troubled.get(&address).is_some_and(|path| path.outage.is_some())
     }
 
-    /// Decides whether a call to `address` takes a working connection that the same peer has opened from `other`.
-    pub(super) fn bypass(&mut self, now: Instant, address: SocketAddr, other: SocketAddr) -> Option<Bypass> {
+    /// Decides whether a call to `address` takes `back`, a connection that the same peer has opened.
+    pub(super) fn bypass(
+        &mut self,
+        now: Instant,
+        address: SocketAddr,
+        back: &ConnectionInfo,
+    ) -> Option<Bypass> {
         let path = self.troubled.get_mut(&address)?;
         let outage = path.outage.as_mut().filter(|outage| outage.is_silent)?;
+        // An idle connection may be that of a process which has ended.
+        if back.heard < outage.since {
+            return None;
+        }
         if plant::NO_RETURN_PATH.is_planted() {
             return None;
         }
         path.touched = now;
-        let is_new = outage.returns_to.replace(other) != Some(other);
+        let is_new = outage.returns_to.replace(back.remote) != Some(back.remote);
         Some(Bypass { is_new, is_retry_due: outage.retries.take(now, RETRIES) })
     }
 

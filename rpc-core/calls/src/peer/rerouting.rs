@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rpc_core_runtime::driver::{DatagramSocket, Probe};
 use rpc_core_runtime::{Instant, Runtime};
-use rpc_core_transport::endpoint::{ConnId, ConnectionInfo, PathNews};
+use rpc_core_transport::endpoint::{ConnId, PathNews};
 
 use super::Inner;
 use super::path_error::PathError;
 use super::paths::Step;
-use super::sockets::Sockets;
+use super::sockets::{Examination, Sockets};
 use super::state::State;
 
 impl State {
@@ -41,24 +40,23 @@ impl State {
         if !self.paths.has_outage(address) || !self.endpoint.takes_calls(back) {
             return None;
         }
-        let ConnectionInfo { remote: other, client_id, .. } = self.endpoint.connection(back)?;
-        let bypass = self.paths.bypass(now, address, other)?;
+        let info = self.endpoint.connection(back)?;
+        let bypass = self.paths.bypass(now, address, &info)?;
         if bypass.is_new {
-            tracing::warn!(
-                %address,
-                %other,
-                "the peer does not answer at its address, so calls take the connection that it has opened from another one; \
-                 a stale NAT entry does that"
-            );
-            if let Some(hook) = &self.on_return_path {
-                hook(address, other);
-            }
-            self.give_up_unless_with(now, address, client_id);
+            tracing::info!(%address, from = %info.remote, "no answer at this address, so the peer is called over its own connection");
+            self.announce_return_path(address, info.remote);
+            self.give_up_unless_with(now, address, info.client_id);
         }
         if bypass.is_retry_due {
             self.outgoing_to(address, now);
         }
         Some(back)
+    }
+
+    pub(super) fn announce_return_path(&self, address: SocketAddr, other: SocketAddr) {
+        if let Some(hook) = &self.on_return_path {
+            hook(address, other);
+        }
     }
 
     /// Ends the connection to `address`, unless it leads to the process `client_id`. Its calls would wait until their deadlines
@@ -80,7 +78,7 @@ impl State {
             tracing::trace!(%destination, %error, "datagram not sent");
             self.paths.on_error(now, destination, error);
         } else if self.send_reports.is_due(now) {
-            tracing::warn!("{destination} gets no answer: {error}");
+            tracing::warn!("cannot answer the caller at {destination}: {error}");
         }
     }
 }
@@ -89,7 +87,7 @@ impl State {
 pub(super) fn perform(inner: &Arc<Inner>, sockets: &mut Sockets, step: Step) {
     match step {
         Step::Examine(address) => {
-            if let Some(probe) = sockets.probe(address) {
+            if let Some(probe) = sockets.examine(address) {
                 let examination = examine(Arc::downgrade(inner), inner.runtime.clone(), address, probe);
                 inner.runtime.spawn("examine a path", examination);
             }
@@ -104,7 +102,7 @@ pub(super) fn perform(inner: &Arc<Inner>, sockets: &mut Sockets, step: Step) {
 }
 
 /// Sends probes to a silent address until one is refused, the peer answers, or their time is over.
-async fn examine(peer: Weak<Inner>, runtime: Runtime, address: SocketAddr, mut probe: Probe) {
+async fn examine(peer: Weak<Inner>, runtime: Runtime, address: SocketAddr, probe: Arc<Examination>) {
     for _ in 0..PROBE_COUNT {
         {
             let Some(inner) = peer.upgrade() else { return };
@@ -115,7 +113,8 @@ async fn examine(peer: Weak<Inner>, runtime: Runtime, address: SocketAddr, mut p
             if state.ended || is_explained || !state.paths.has_outage(address) {
                 return;
             }
-            if let Err(error) = probe() {
+            probe.send();
+            if let Some(error) = probe.take_error() {
                 return state.paths.on_error(now, address, PathError::of_probe(&error));
             }
         }

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use rpc_core_runtime::driver::{Datagram, DatagramSocket, Probe, Transmit};
 
 /// Opens a socket on a free port.
@@ -15,11 +17,37 @@ pub(super) struct Sockets {
     first: Box<dyn DatagramSocket>,
     moved: BTreeMap<SocketAddr, Box<dyn DatagramSocket>>,
     open: Option<OpenSocket>,
+    /// Each ends with the task that has begun it.
+    examined: BTreeMap<SocketAddr, Weak<Examination>>,
+}
+
+/// Probes of one address, and their first error.
+pub(super) struct Examination(Mutex<(Probe, Option<io::Error>)>);
+
+impl Examination {
+    pub(super) fn send(&self) {
+        let (probe, error) = &mut *self.0.lock();
+        if error.is_none() {
+            *error = probe().err();
+        }
+    }
+
+    pub(super) fn take_error(&self) -> Option<io::Error> {
+        self.0.lock().1.take()
+    }
 }
 
 impl Sockets {
     pub(super) fn new(first: Box<dyn DatagramSocket>, open: Option<OpenSocket>) -> Self {
-        Self { first, moved: BTreeMap::new(), open }
+        Self { first, moved: BTreeMap::new(), open, examined: BTreeMap::new() }
+    }
+
+    /// Begins to probe `address`, if the socket can.
+    pub(super) fn examine(&mut self, address: SocketAddr) -> Option<Arc<Examination>> {
+        self.examined.retain(|_, examination| examination.strong_count() > 0);
+        let examination = Arc::new(Examination(Mutex::new((self.first.probe(address)?, None))));
+        self.examined.insert(address, Arc::downgrade(&examination));
+        Some(examination)
     }
 
     /// Gives `address` a new socket. Returns false if this peer may not open one, or cannot.
@@ -99,11 +127,11 @@ impl DatagramSocket for Sockets {
         transmit: &Transmit,
         contents: &[u8],
     ) -> Poll<io::Result<()>> {
+        // A host sends about one ICMP error a second. Unless a probe goes first, the retransmissions get them all.
+        if let Some(examination) = self.examined.get(&transmit.destination).and_then(Weak::upgrade) {
+            examination.send();
+        }
         self.socket_for(transmit.destination).poll_try_send(cx, transmit, contents)
-    }
-
-    fn probe(&self, remote: SocketAddr) -> Option<Probe> {
-        self.first.probe(remote)
     }
 
     fn segments_max(&self) -> usize {

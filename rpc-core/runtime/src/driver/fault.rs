@@ -135,7 +135,7 @@ const DELAY_NOTED: Duration = Duration::from_millis(1);
 const REPLAY_MIN_MS: u64 = 1_000;
 const REPLAY_MAX_MS: u64 = 10_000;
 
-/// Peers whose second address is remembered.
+/// Further addresses of peers that are remembered.
 const ALIASES_MAX: usize = 256;
 
 /// Direction of a datagram, as seen from the socket that applies the policy.
@@ -161,7 +161,7 @@ impl std::panic::RefUnwindSafe for LinkFaults {}
 struct FaultState {
     random: SeededRandom,
     links: BTreeMap<(Direction, SocketAddr), LinkPolicy>,
-    /// Second address of a peer, by the address that policies name.
+    /// Address that policies name, by the further addresses of the same peer.
     aliases: BTreeMap<SocketAddr, SocketAddr>,
     hits: FaultHits,
 }
@@ -187,11 +187,10 @@ impl LinkFaults {
     #[doc(hidden)]
     pub fn alias(&self, remote: SocketAddr, alias: SocketAddr) {
         let aliases = &mut self.lock().aliases;
-        aliases.retain(|_, other| *other != alias);
-        if aliases.len() >= ALIASES_MAX {
+        if aliases.len() >= ALIASES_MAX && !aliases.contains_key(&alias) {
             aliases.pop_first();
         }
-        aliases.insert(remote, alias);
+        aliases.insert(alias, remote);
     }
 
     /// Removes all policies.
@@ -222,10 +221,7 @@ impl LinkFaults {
         datagram: &Bytes,
     ) -> Option<Vec<(Duration, Bytes)>> {
         let mut state = self.lock();
-        let of_alias = || {
-            let (named, _) = state.aliases.iter().find(|(_, alias)| **alias == remote)?;
-            state.links.get(&(direction, *named))
-        };
+        let of_alias = || state.links.get(&(direction, *state.aliases.get(&remote)?));
         let policy = *state.links.get(&(direction, remote)).or_else(of_alias)?;
         let FaultState { random, hits, .. } = &mut *state;
         Some(policy.judge(random, datagram.clone(), hits))

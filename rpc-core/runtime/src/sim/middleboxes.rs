@@ -29,6 +29,8 @@ pub(super) struct Middleboxes {
     inner_count: u32,
     /// By source and destination. They are also kept for sockets that are not behind a virtual address yet.
     entries: BTreeMap<(SocketAddr, SocketAddr), Entry>,
+    /// By source and destination: socket that gets the datagrams instead.
+    misled: BTreeMap<(SocketAddr, SocketAddr), SocketAddr>,
     pub(super) dropping_batches: BTreeSet<NodeNumber>,
     pub(super) failing_sends: BTreeSet<NodeNumber>,
     pub(super) hits: MiddleboxHits,
@@ -56,6 +58,10 @@ impl Middleboxes {
         self.inner.insert(address, (ip, address.port()).into());
     }
 
+    pub(super) fn mislead(&mut self, source: SocketAddr, destination: SocketAddr, other: SocketAddr) {
+        self.misled.insert((source, destination), other);
+    }
+
     /// Passes a datagram of the socket at `sender`. Returns the source that its receiver sees, and the address of the receiver's
     /// socket; `None` if a stale entry swallows it.
     pub(super) fn route(
@@ -64,6 +70,15 @@ impl Middleboxes {
         sender: SocketAddr,
         destination: SocketAddr,
     ) -> Option<(SocketAddr, SocketAddr)> {
+        if let Some(other) = self.misled.get(&(sender, destination)) {
+            return Some((masked(sender), *other));
+        }
+        let is_answer = |((source, _), other): &(&(SocketAddr, SocketAddr), &SocketAddr)| {
+            masked(*source) == destination && **other == sender
+        };
+        if let Some(((source, called), _)) = self.misled.iter().find(is_answer) {
+            return Some((*called, *source));
+        }
         let own = self.inner_of(sender);
         // An answer appears to come from the address that was called.
         let called = self.entries.get_mut(&(destination, sender));
@@ -90,4 +105,9 @@ impl Middleboxes {
     fn inner_of(&self, address: SocketAddr) -> SocketAddr {
         self.inner.get(&address).copied().unwrap_or(address)
     }
+}
+
+/// Returns the address from which a misled flow comes. Its receiver may have another flow with the same source.
+fn masked(source: SocketAddr) -> SocketAddr {
+    (INNER_BASE, source.port()).into()
 }

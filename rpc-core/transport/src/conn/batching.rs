@@ -10,6 +10,7 @@ use std::time::Duration;
 use rpc_core_runtime::Instant;
 
 use crate::plant;
+use crate::wire::SETUP_DATAGRAM_SIZE;
 
 /// What is known about the batches on one path.
 #[derive(Debug, Default)]
@@ -23,6 +24,8 @@ pub(super) struct Batching {
     failures: u32,
     /// Packets below this number belong to attempts that are counted in `failures`.
     counted_until: u64,
+    /// A full datagram has arrived by itself since the first failure, so it is not their size that loses the others.
+    has_full_single: bool,
 }
 
 impl Batching {
@@ -32,7 +35,7 @@ impl Batching {
 
     /// Returns whether batches were lost so often that chance is no explanation.
     pub(super) const fn has_failed(&self) -> bool {
-        self.failures >= FAILURES_CERTAIN
+        self.failures >= FAILURES_CERTAIN && self.has_full_single
     }
 
     /// Returns whether no batch has arrived since packet `pn` was sent in one.
@@ -45,6 +48,11 @@ impl Batching {
         if self.is_suspect(pn) {
             *self = Self { arrived: Some(pn), ..Self::default() };
         }
+    }
+
+    /// Handles the acknowledgement of a packet of `size` bytes that was sent by itself.
+    pub(super) const fn on_single_acked(&mut self, size: u64) {
+        self.has_full_single |= self.failures > 0 && size >= FULL_SIZE_MIN;
     }
 
     /// Handles the loss of a [suspect](Self::is_suspect) packet. `pn_next` is the number of the next one to be sent.
@@ -69,6 +77,8 @@ impl Batching {
 
 /// Lost packets of batches, with none acknowledged after them, that begin a pause.
 const LOST_MAX: u32 = 4;
+/// Single datagrams are not padded, so a full one may be a little shorter than those of a batch.
+const FULL_SIZE_MIN: u64 = SETUP_DATAGRAM_SIZE as u64 - 100;
 const FAILURES_CERTAIN: u32 = 3;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The same time after which `mtu` searches again.

@@ -386,6 +386,8 @@ impl Recovery {
                 mtu.on_packet_acked(size);
                 if packet.batched {
                     self.batching.on_acked(pn);
+                } else {
+                    self.batching.on_single_acked(size);
                 }
                 // After a long acknowledgement delay, the measured time says little about the path.
                 if pn == ack.largest && same_path && (packet.awaited || waited <= self.peer_ack_delay) {

@@ -30,10 +30,12 @@ pub enum Unreachable {
     Refused = 10,
     /// Its answers come from another address.
     OtherSource = 11,
+    /// It answers other ports of the machine, but not that of the node.
+    OwnPort = 12,
 }
 
 impl Unreachable {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Silent,
         Self::Unresolved,
         Self::UdpBlocked,
@@ -45,6 +47,7 @@ impl Unreachable {
         Self::NotSent,
         Self::Refused,
         Self::OtherSource,
+        Self::OwnPort,
     ];
 
     /// Returns the counter that says this about a node.
@@ -72,12 +75,13 @@ impl fmt::Display for Unreachable {
                 "its port is open for TCP but not for UDP, so a firewall blocks UDP, or etcd still runs there"
             }
             Self::Mtu => "only small packets reach it, so raise the MTU of the path to at least 1280",
-            Self::OtherKey => "it runs but ignores the handshake, as it would with another key, or if only one of the two has a key",
+            Self::OtherKey => "it runs but completes no handshake, as with another key, a key on one side only, or a small MTU on the way back",
             Self::Certificate => "a peer certificate is refused, and the log says why",
-            Self::Forbidden => "the sender's own firewall refuses to send UDP there (Operation not permitted)",
-            Self::NoRoute => "the sender has no route to it",
+            Self::Forbidden => "the local firewall refuses to send UDP there",
+            Self::NoRoute => "there is no route to it",
             Self::NotSent => "the sends fail, and the sender's log says why",
-            Self::Refused => "the network rejects the datagrams (ICMP), as a firewall or a wrong address does",
+            Self::Refused => "nothing listens at that UDP port, or a firewall rejects it",
+            Self::OwnPort => "it answers other ports, but not that of the node, as with stale NAT entries in both directions",
             Self::OtherSource => "its answers come from another address, which the caller's log names",
         })
     }

@@ -18,8 +18,8 @@ pub(crate) struct Silence {
 impl Silence {
     /// Returns whether something has answered for the member.
     pub(crate) fn is_running(&self) -> bool {
-        use Unreachable::{Certificate, Mtu, OtherKey, OtherSource, UdpBlocked};
-        matches!(self.cause, UdpBlocked | Mtu | OtherKey | Certificate | OtherSource)
+        use Unreachable::{Certificate, Mtu, OtherKey, OtherSource, OwnPort, UdpBlocked};
+        matches!(self.cause, UdpBlocked | Mtu | OtherKey | Certificate | OtherSource | OwnPort)
     }
 
     /// Describes a member to which calls fail with `error`.
