@@ -1,8 +1,8 @@
 //! Cluster under test: the addresses of its nodes, and the faults that can be applied to it.
 //!
-//! One trait has three implementations: [`sim`] (the real crates in virtual time), [`processes`] (real
-//! binaries on loopback) and [`compose`] (the docker-compose cluster). Workloads, plans and checkers depend
-//! only on the trait.
+//! One trait has four implementations: [`sim`] (the real crates in virtual time), [`processes`] (real
+//! binaries on loopback), [`compose`] (the containers of docker-compose.yml) and [`remote`] (any cluster that
+//! allows faults). Workloads, plans and checkers depend only on the trait.
 
 pub mod compose;
 pub mod leadership;
@@ -10,6 +10,7 @@ mod operator;
 pub(crate) mod ports;
 pub mod processes;
 mod program;
+pub mod remote;
 pub mod sim;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,11 @@ pub trait Cluster: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Returns whether the cluster has other users, and outlives the run.
+    fn is_shared(&self) -> bool {
+        false
+    }
+
     /// Returns whether some node loses its batches of datagrams. The end of the faults does not repair that.
     fn loses_batches(&self) -> bool {
         false
@@ -81,7 +87,7 @@ pub trait Cluster: Clone + Send + Sync + 'static {
     fn heal(&self) -> impl Future<Output = Result<(), ClusterError>> + Send;
 
     /// Ends the processes that the cluster started and removes its files; containers return to their initial
-    /// state. The cluster must not be used afterwards.
+    /// state. Only a shared cluster still has clients afterwards.
     fn release(&self) -> impl Future<Output = Result<(), ClusterError>> + Send;
 
     /// Returns the effects of the faults so far. A fault without an effect does not count as applied.

@@ -13,7 +13,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Tests of the key-value store under faults.
 ///
 /// Exit codes: 0 linearizable, 9 a violation was found, 10 inconclusive (or a history that cannot be read), 2
-/// usage, 130 and 143 interrupted.
+/// usage, 129, 130 and 143 interrupted.
 #[derive(Debug, Parser)]
 #[command(name = "jepsen-tests", version = rpc_core::plant::version(env!("CARGO_PKG_VERSION")))]
 struct Cli {

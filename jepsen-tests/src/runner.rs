@@ -25,7 +25,7 @@ use crate::chronicle::Chronicle;
 use crate::cluster::{Cluster, ClusterError, status};
 use crate::history::{Action, History};
 use crate::plan::{FaultKind, Plan};
-use crate::workload::{Circumstances, End, KeyWrite, Recorder, Worker, Workload};
+use crate::workload::{Circumstances, End, EndOnDrop, KeyWrite, Recorder, Worker, Workload};
 
 /// Settings of a run other than cluster and plan.
 #[derive(Clone, Copy, Debug)]
@@ -204,12 +204,13 @@ pub async fn run<C: Cluster>(
     for number in 1..=options.clients {
         clients.push(client(&cluster, number, &options)?);
     }
-    if serves_again(&cluster, &clock, options).await?.is_none() {
+    if serves_again(&cluster, &recorder, options).await?.is_none() {
         return Err(ClusterError(format!("the cluster did not serve within {:?}", options.recovery_max)));
     }
     progress("the cluster serves");
     let started = clock.now();
     let end = End::new(started + plan.duration);
+    let _end_on_drop = EndOnDrop(end.clone());
     let workers = start_workers(&cluster, &clients, &options, &recorder, &end, &mut random)?;
 
     let mut faults = Faults {
@@ -241,7 +242,7 @@ pub async fn run<C: Cluster>(
     progress("healed");
 
     let failures = cluster.failures().await;
-    let recovery = if failures.is_empty() { serves_again(&cluster, &clock, options).await? } else { None };
+    let recovery = if failures.is_empty() { serves_again(&cluster, &recorder, options).await? } else { None };
     let patience = if recovery.is_some() { options.recovery_max } else { options.timeout };
     let unknown = recorder.resolve(&clients[0].with_timeout(patience), clock.now() + patience).await;
     if recovery.is_some() {
@@ -306,6 +307,8 @@ fn start_workers<C: Cluster>(
     };
     let mut workers = Vec::new();
     for (index, workload) in workloads.into_iter().enumerate() {
+        let workload =
+            if cluster.is_shared() && workload.needs_own_cluster() { Workload::Register } else { workload };
         let (paused, connected, number) = (cluster.clone(), cluster.clone(), index as u64 + 1);
         let ports = cluster.clone();
         let machines = cluster.clone();
@@ -375,16 +378,17 @@ const BATCHED_SIZE: usize = 100_000;
 /// not happen in time.
 async fn serves_again<C: Cluster>(
     cluster: &C,
-    clock: &Runtime,
+    recorder: &Recorder,
     options: RunOptions,
 ) -> Result<Option<Duration>, ClusterError> {
+    let clock = cluster.clock();
     let started = clock.now();
     let deadline = started + options.recovery_max;
     let value = if cluster.loses_batches() { vec![b'x'; BATCHED_SIZE] } else { b"alive".to_vec() };
     for node in cluster.nodes() {
         let client = client_of(cluster, 100 + node, node, options.timeout)?;
         loop {
-            let key = format!("probe/{node}");
+            let key = recorder.key(&format!("probe/{node}"));
             let put = client.put(key.clone().into_bytes(), value.clone()).await;
             if matches!(put, kv_client::Outcome::Committed { .. })
                 && client.get(key.into_bytes()).await.is_ok()
@@ -432,6 +436,7 @@ async fn converge<C: Cluster>(
     patience: Duration,
 ) -> Result<(), String> {
     let deadline = clock.now() + patience;
+    let mut goal = None;
     loop {
         let nodes = cluster.nodes();
         let all = join_all(nodes.iter().map(|node| status(cluster, admin, *node))).await;
@@ -440,7 +445,12 @@ async fn converge<C: Cluster>(
         let first = states.next().flatten();
         let ids: BTreeSet<u64> = all.iter().flatten().map(|status| status.id).collect();
         let are_members = |status: &Status| status.members.len() == ids.len() && voters(status) == ids;
-        if first.is_some() && states.all(|state| state == first) && all.iter().flatten().all(are_members) {
+        let agree = if cluster.is_shared() {
+            have_passed(&all, &mut goal)
+        } else {
+            first.is_some() && states.all(|state| state == first)
+        };
+        if agree && all.iter().flatten().all(are_members) {
             return Ok(());
         }
         if clock.now() >= deadline {
@@ -453,6 +463,16 @@ async fn converge<C: Cluster>(
         }
         clock.sleep(Duration::from_millis(50)).await;
     }
+}
+
+/// Returns whether all nodes have applied the index `goal`, which is the highest one of the first complete look, and have the
+/// same state wherever they have the same index. While others write, they may never all be at one.
+fn have_passed(answers: &[Result<Status, String>], goal: &mut Option<u64>) -> bool {
+    let Ok(all) = answers.iter().map(Result::as_ref).collect::<Result<Vec<_>, _>>() else { return false };
+    *goal = goal.or_else(|| all.iter().filter_map(|status| status.applied).max());
+    let differ =
+        |one: &Status, other: &Status| one.applied == other.applied && one.state_hash != other.state_hash;
+    all.iter().all(|one| one.applied >= *goal && !all.iter().any(|other| differ(one, other)))
 }
 
 /// Returns the voters that a node knows.

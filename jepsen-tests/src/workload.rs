@@ -146,6 +146,11 @@ impl Workload {
         self.has_own_machines() || matches!(self, Self::Quota | Self::Resize | Self::Clone)
     }
 
+    /// Returns whether the workload changes more than its own keys, which a cluster with other users cannot bear.
+    pub fn needs_own_cluster(self) -> bool {
+        self == Self::Users
+    }
+
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
         // Bounded increments need format level 10, which a cluster under test may not have.
@@ -212,6 +217,15 @@ impl End {
 
     pub(crate) fn set(&self, at: Instant) {
         *self.0.lock() = at;
+    }
+}
+
+/// Stops the workers when it is dropped, as it is with a run that is interrupted.
+pub(crate) struct EndOnDrop(pub(crate) End);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.set(Instant::default());
     }
 }
 

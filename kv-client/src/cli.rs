@@ -210,6 +210,7 @@ enum Local {
 /// Parses the command line, runs the command, and ends the process.
 pub(crate) fn main() -> ! {
     let exit = run_command();
+    kv_client::ownership::hand_over_files();
     // Ends the process immediately, even if a name lookup is still running on its thread.
     let _ = std::io::Write::flush(&mut std::io::stdout());
     std::process::exit(exit.code())

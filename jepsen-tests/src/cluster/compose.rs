@@ -89,7 +89,7 @@ impl ComposeCluster {
         let mut addresses = BTreeMap::new();
         for (id, container) in &inspected {
             if !container.state.running || container.state.paused {
-                return Err(ClusterError(format!("node{id} is not running: docker-compose up -d")));
+                return Err(ClusterError(format!("node{id} is not running: docker compose up -d")));
             }
             addresses.insert(*id, container.published(*id)?);
         }
@@ -301,6 +301,10 @@ impl Cluster for ComposeCluster {
         Ok((self.inner.runtime.clone(), peer(&self.inner.runtime, Security::insecure())?))
     }
 
+    fn is_shared(&self) -> bool {
+        true
+    }
+
     async fn apply(&self, fault: &Fault, leader: Option<u64>) -> Result<(), ClusterError> {
         let nodes = self.nodes();
         match fault {
@@ -436,7 +440,7 @@ async fn container(id: u64) -> Result<String, ClusterError> {
     let found = listed.lines().map(str::trim).rfind(|line| !line.is_empty());
     found
         .map(str::to_owned)
-        .ok_or_else(|| ClusterError(format!("the service {service} is not up: docker-compose up -d --build")))
+        .ok_or_else(|| ClusterError(format!("the service {service} is not up: docker compose up -d --build")))
 }
 
 async fn inspect(containers: &BTreeMap<u64, String>) -> Result<Vec<(u64, Container)>, ClusterError> {

@@ -1,8 +1,9 @@
 //! `jepsen-tests run`: runs faults against real processes or containers, and prints a verdict.
 
+use std::ffi::OsString;
 use std::fmt;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use jepsen_tests::cluster::compose::ComposeCluster;
 use jepsen_tests::cluster::processes::{self, ProcessCluster};
+use jepsen_tests::cluster::remote::RemoteCluster;
 use jepsen_tests::cluster::{Cluster, ClusterError};
 use jepsen_tests::history::History;
 use jepsen_tests::mounts;
@@ -17,9 +19,11 @@ use jepsen_tests::plan::{FaultKind, Plan};
 use jepsen_tests::runner::{self, Conclusion, Coverage, Run, RunOptions};
 use jepsen_tests::workload::{Recorder, Workload};
 use kv_client::shell::quote;
+use kv_client::{Endpoint, KeySource};
 use rpc_core::driver::system;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::Runtime;
+use rpc_core::security::Security;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
@@ -29,6 +33,7 @@ use super::summary::{RunVerdict, Setup, Summary};
 use super::time::Time;
 use super::{Exit, binary};
 
+mod keys;
 mod progress;
 
 /// Run clients and faults against real nodes, and check that all answers are linearizable and all nodes
@@ -40,13 +45,21 @@ pub(crate) struct Args {
     /// Environment in which the nodes run
     #[arg(long, value_enum, default_value_t = ClusterKind::Processes)]
     cluster: ClusterKind,
+    /// Test the running cluster at these addresses, whose nodes must allow faults
+    ///
+    /// Its clients notice the faults. The run uses keys below jepsen-tests/, and removes them.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["cluster", "nodes"])]
+    endpoints: Vec<Endpoint>,
+    /// Key file for --endpoints
+    #[arg(long, value_name = "FILE", env = "KV_KEY_FILE", value_parser = clap::builder::OsStringValueParser::new())]
+    key_file: Option<OsString>,
     /// Nodes of the cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: u64,
     /// Faults to inject: partition, isolate, one-way, bridge, ring, flap, loss, duplicate, reorder, delay,
     /// slow-node, corrupt, truncate, replay, kill, pause, rolling, transfer, members, flip; disk-full and
-    /// power-loss on Linux for root; or all
-    #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "partition,kill")]
+    /// power-loss on Linux for root; or all [default: partition,kill; with --endpoints: partition]
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
     faults: Vec<FaultChoice>,
     /// Duration of the faults, for example 30s or 2m; at least 5s
     #[arg(long, default_value = "30s")]
@@ -73,10 +86,37 @@ const CLIENTS_DEFAULT: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ClusterKind {
+    /// The cluster at --endpoints.
+    #[value(skip)]
+    Endpoints,
     /// Processes on this machine, started by this command.
     Processes,
-    /// Containers of the docker-compose project in this folder, which must be up.
+    /// Containers of the Compose project in this folder, which must be up.
     Compose,
+}
+
+impl Args {
+    fn cluster(&self) -> ClusterKind {
+        if self.endpoints.is_empty() { self.cluster } else { ClusterKind::Endpoints }
+    }
+}
+
+impl ClusterKind {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Endpoints => "endpoints",
+            Self::Processes => "processes",
+            Self::Compose => "compose",
+        }
+    }
+}
+
+/// Cluster of a run, as far as it is known before the plan.
+enum Target {
+    /// Processes of this program.
+    Processes(PathBuf),
+    Compose,
+    Endpoints(RemoteCluster),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -157,19 +197,23 @@ impl RunEnd {
 }
 
 pub(crate) fn run(args: &Args) -> Exit {
-    start(args).unwrap_or_else(|exit| exit)
+    let exit = start(args).unwrap_or_else(|exit| exit);
+    kv_client::ownership::hand_over_files();
+    exit
 }
 
 /// Starts a runtime for the run. An error is the exit status of a request that was not carried out.
 fn start(args: &Args) -> Result<Exit, Exit> {
-    let kinds = kinds(args)?;
+    // The size of a running cluster is not known yet, so its kinds are checked again.
+    let kinds = kinds(args, if args.endpoints.is_empty() { args.nodes } else { u64::MAX })?;
     if let Some(workload) = args.workload.filter(|workload| workload.needs_simulation()) {
         return Err(
             Exit::Usage.because(format_args!("the workload `{workload}` needs machines that only `sim` has"))
         );
     }
-    if let Some(workload) =
-        args.workload.filter(|it| it.needs_ports() && args.cluster == ClusterKind::Compose)
+    if let Some(workload) = args
+        .workload
+        .filter(|it| (it.needs_ports() || it.needs_own_cluster()) && args.cluster() != ClusterKind::Processes)
     {
         return Err(Exit::Usage.because(format_args!("the workload `{workload}` needs --cluster processes")));
     }
@@ -191,21 +235,27 @@ fn void(why: impl fmt::Display) -> Exit {
     Exit::Inconclusive.because(why)
 }
 
-/// SIGINT and SIGTERM, received from the creation of this value on.
+/// SIGHUP, SIGINT and SIGTERM, received from the creation of this value on.
 struct Signals {
+    hangup: Signal,
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Signals {
     fn new() -> io::Result<Self> {
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+        Ok(Self {
+            hangup: signal(SignalKind::hangup())?,
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
     }
 
     /// Waits for the next signal. Returns the exit code that a shell reports for it.
     async fn next(&mut self) -> u8 {
         tokio::select! {
             biased;
+            _ = self.hangup.recv() => 129,
             _ = self.interrupt.recv() => 130,
             _ = self.terminate.recv() => 143,
         }
@@ -219,21 +269,28 @@ async fn conduct(
     runtime: &Runtime,
     signals: &mut Signals,
 ) -> Result<Exit, Exit> {
+    let target = tokio::select! {
+        biased;
+        code = signals.next() => return Ok(RunVerdict::Interrupted(code).exit()),
+        target = target(args, runtime) => target?,
+    };
+    let (nodes, kinds) = match &target {
+        Target::Endpoints(cluster) => {
+            let nodes = cluster.nodes().len() as u64;
+            (nodes, self::kinds(args, nodes)?)
+        }
+        Target::Processes(_) | Target::Compose => (args.nodes, kinds),
+    };
     let seed = args.seed.unwrap_or_else(|| runtime.random_u64() % SEED_MAX);
     let mut random = SeededRandom::new(seed);
-    let plan = Plan::draw(&kinds, args.nodes, args.time.duration, &mut random.fork());
-    let program = match args.cluster {
-        ClusterKind::Processes => Some(binary::kv_server().map_err(void)?),
-        ClusterKind::Compose => None,
-    };
+    let plan = Plan::draw(&kinds, nodes, args.time.duration, &mut random.fork());
     let out = args.out.clone().unwrap_or_else(|| PathBuf::from(format!("jepsen-run-{seed}")));
     let folder = Folder::new(&out).map_err(|why| Exit::Usage.because(why))?;
     folder.write_plan(&plan).map_err(void)?;
 
-    // Processes start with empty disks; containers may hold keys of earlier runs.
-    let prefix = match args.cluster {
-        ClusterKind::Processes => String::new(),
-        ClusterKind::Compose => format!("run-{:08x}/", runtime.random_u64() as u32),
+    let prefix = match target {
+        Target::Processes(_) => String::new(),
+        Target::Compose | Target::Endpoints(_) => keys::prefix(runtime, args.time.duration),
     };
     let recorder = Recorder::new(runtime.clone(), &prefix);
     let progress = Progress::start(runtime, recorder.clone(), args.time.duration);
@@ -245,8 +302,14 @@ async fn conduct(
         progress: progress.clone(),
     };
     let mut data = None;
-    let ended = match program {
-        Some(program) => {
+    let ended = match target {
+        Target::Endpoints(cluster) => {
+            for (number, id) in cluster.renumbered() {
+                progress.event(&format!("node {id} is number {number} in this run"));
+            }
+            scene.play(runtime, signals, async { Ok(cluster) }).await
+        }
+        Target::Processes(program) => {
             let options = processes::ProcessOptions {
                 program,
                 nodes: args.nodes,
@@ -258,7 +321,7 @@ async fn conduct(
             };
             scene.play(runtime, signals, ProcessCluster::start(runtime.clone(), options)).await
         }
-        None => {
+        Target::Compose => {
             let breaks_links = kinds.iter().any(|kind| kind.is_of_links());
             let cluster = ComposeCluster::find(runtime.clone(), args.nodes, breaks_links);
             scene.play(runtime, signals, cluster).await
@@ -279,8 +342,27 @@ async fn conduct(
         (RunVerdict::Concluded(Conclusion::Failed(_) | Conclusion::Void(_)), Some(data)) => Some(data.keep()),
         _ => None,
     };
-    let summary = Summary::new(setup(args, seed, &kinds, &folder, data), &verdict, &history, run.as_deref());
+    let setup = Setup { nodes, ..setup(args, seed, &kinds, &folder, data) };
+    let summary = Summary::new(setup, &verdict, &history, run.as_deref());
     report(args, &folder, &summary, &history, verdict.exit())
+}
+
+/// Finds the program of the nodes, or the running cluster.
+async fn target(args: &Args, runtime: &Runtime) -> Result<Target, Exit> {
+    match args.cluster() {
+        ClusterKind::Processes => binary::kv_server().map(Target::Processes).map_err(void),
+        ClusterKind::Compose => Ok(Target::Compose),
+        ClusterKind::Endpoints => {
+            let security = match args.key_file.as_deref().filter(|file| !file.is_empty()) {
+                Some(file) => {
+                    KeySource::open(Path::new(file)).map_err(|why| Exit::Usage.because(why))?.security()
+                }
+                None => Security::insecure(),
+            };
+            let found = RemoteCluster::find(runtime.clone(), args.endpoints.clone(), security).await;
+            found.map(Target::Endpoints).map_err(void)
+        }
+    }
 }
 
 /// Writes the results into the folder and prints them. Returns `exit`, unless that failed.
@@ -304,11 +386,7 @@ fn report(
 /// Returns the settings of the run for its summary. `data` is the path of the nodes' data.
 fn setup(args: &Args, seed: u64, kinds: &[FaultKind], folder: &Folder, data: Option<PathBuf>) -> Setup {
     Setup {
-        cluster: args
-            .cluster
-            .to_possible_value()
-            .map(|value| value.get_name().to_owned())
-            .unwrap_or_default(),
+        cluster: args.cluster().name().to_owned(),
         nodes: args.nodes,
         clients: args.clients,
         seed,
@@ -337,15 +415,21 @@ impl FromStr for FaultChoice {
 }
 
 /// Returns the requested kinds of faults, without duplicates.
-fn kinds(args: &Args) -> Result<Vec<FaultKind>, Exit> {
+fn kinds(args: &Args, nodes: u64) -> Result<Vec<FaultKind>, Exit> {
+    let [partition, kill] = [FaultKind::Partition, FaultKind::Kill].map(FaultChoice::Kind);
+    let choices = match args.cluster() {
+        _ if !args.faults.is_empty() => args.faults.clone(),
+        ClusterKind::Endpoints => vec![partition],
+        ClusterKind::Processes | ClusterKind::Compose => vec![partition, kill],
+    };
     let mut kinds = Vec::new();
-    for asked in &args.faults {
+    for asked in &choices {
         match asked {
             FaultChoice::All => {
                 let all = FaultKind::ALL.iter().map(|(kind, _)| *kind);
-                kinds.extend(all.filter(|kind| obstacle(args, *kind).is_none()));
+                kinds.extend(all.filter(|kind| obstacle(args.cluster(), nodes, *kind).is_none()));
             }
-            FaultChoice::Kind(kind) => match obstacle(args, *kind) {
+            FaultChoice::Kind(kind) => match obstacle(args.cluster(), nodes, *kind) {
                 Some(why) => return Err(Exit::Usage.because(why)),
                 None => kinds.push(*kind),
             },
@@ -369,16 +453,25 @@ fn kinds(args: &Args) -> Result<Vec<FaultKind>, Exit> {
 }
 
 /// Returns the reason why a kind of fault is impossible in this cluster; `None` if it is possible.
-fn obstacle(args: &Args, kind: FaultKind) -> Option<String> {
-    let (is_known, cluster) = match args.cluster {
-        ClusterKind::Processes => (kind.is_of_processes(), "processes"),
-        ClusterKind::Compose => (kind.is_of_containers(), "compose"),
+fn obstacle(cluster: ClusterKind, nodes: u64, kind: FaultKind) -> Option<String> {
+    let is_known = match cluster {
+        ClusterKind::Endpoints if !kind.is_of_remotes() => {
+            let known = FaultKind::ALL.iter().filter(|(kind, _)| kind.is_of_remotes());
+            let known: Vec<&str> = known.map(|(_, name)| *name).collect();
+            return Some(format!(
+                "the fault `{kind}` cannot be injected through --endpoints, only {}",
+                known.join(", ")
+            ));
+        }
+        ClusterKind::Endpoints => true,
+        ClusterKind::Processes => kind.is_of_processes(),
+        ClusterKind::Compose => kind.is_of_containers(),
     };
     if !is_known {
-        return Some(format!("--cluster {cluster} has no fault `{kind}`"));
+        return Some(format!("--cluster {} has no fault `{kind}`", cluster.name()));
     }
     let least = kind.nodes_min();
-    (args.nodes < least).then(|| format!("the fault `{kind}` needs {least} nodes"))
+    (nodes < least).then(|| format!("the fault `{kind}` needs {least} nodes"))
 }
 
 /// Returns the command that runs the same plan again.
@@ -389,7 +482,16 @@ fn repeat(args: &Args, seed: u64, kinds: &[FaultKind]) -> String {
     if args.cluster == ClusterKind::Compose {
         words.extend(["--cluster".to_owned(), "compose".to_owned()]);
     }
-    words.extend(["--nodes".to_owned(), args.nodes.to_string(), "--faults".to_owned(), kinds.join(",")]);
+    if args.cluster() == ClusterKind::Endpoints {
+        let endpoints: Vec<&str> = args.endpoints.iter().map(Endpoint::as_str).collect();
+        words.extend(["--endpoints".to_owned(), endpoints.join(",")]);
+        if let Some(file) = args.key_file.as_deref().filter(|file| !file.is_empty()) {
+            words.extend(["--key-file".to_owned(), file.display().to_string()]);
+        }
+    } else {
+        words.extend(["--nodes".to_owned(), args.nodes.to_string()]);
+    }
+    words.extend(["--faults".to_owned(), kinds.join(",")]);
     words.extend(["--time".to_owned(), args.time.text.clone()]);
     if args.clients != CLIENTS_DEFAULT {
         words.extend(["--clients".to_owned(), args.clients.to_string()]);
@@ -441,6 +543,7 @@ impl Scene {
                 Err(error) => return RunEnd::Broken(error),
             },
         };
+        let prefix = recorder.key("");
         let reporter = progress.clone();
         let run = runner::run(cluster.clone(), plan, options, random, recorder, move |event: &str| {
             reporter.event(event)
@@ -458,7 +561,13 @@ impl Scene {
             },
         };
         progress.event("ending");
-        let release = cluster.release();
+        let release = async {
+            let released = cluster.release().await;
+            if cluster.is_shared() {
+                keys::remove(&cluster, &prefix, matches!(ended, RunEnd::Done(_))).await?;
+            }
+            released
+        };
         let released = tokio::select! {
             biased;
             _ = signals.next() => Err(ClusterError("a second signal ended the cleaning up".to_owned())),

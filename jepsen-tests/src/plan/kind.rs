@@ -153,6 +153,11 @@ impl FaultKind {
         self.is_of_cuts() || matches!(self, Self::Kill | Self::Disconnect | Self::Pause)
     }
 
+    /// Returns whether nodes can inject this kind themselves, as for `kv-client fault`.
+    pub fn is_of_remotes(self) -> bool {
+        self.is_of_cuts() || matches!(self, Self::Loss | Self::Delay | Self::SlowNode)
+    }
+
     /// Returns whether clusters of processes support this kind.
     pub fn is_of_processes(self) -> bool {
         !matches!(

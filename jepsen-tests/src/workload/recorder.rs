@@ -199,7 +199,7 @@ impl Recorder {
     }
 
     /// Returns the name of a key with the prefix of this run.
-    pub(super) fn key(&self, name: &str) -> String {
+    pub fn key(&self, name: &str) -> String {
         format!("{}{name}", self.prefix)
     }
 

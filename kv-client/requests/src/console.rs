@@ -6,6 +6,8 @@ pub mod load;
 #[cfg(feature = "cli")]
 pub mod log_fields;
 pub mod memory;
+#[cfg(unix)]
+pub mod ownership;
 pub mod period;
 #[cfg(feature = "cli")]
 pub mod point;

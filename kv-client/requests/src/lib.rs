@@ -41,6 +41,9 @@ pub use console::{calendar, load, memory, period, settings_file, shell, size, su
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use console::{log_fields, point};
+#[cfg(unix)]
+#[doc(hidden)]
+pub use console::ownership;
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;

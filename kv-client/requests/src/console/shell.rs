@@ -4,6 +4,10 @@ use std::path::{self, Path};
 
 pub use rpc_core::driver::shell::quote;
 
+/// End of the sentence for a node that does not allow faults. The command for Compose works in every shell.
+pub const ALLOW_FAULTS: &str = "does not allow faults. Start the nodes with `docker compose --env-file faults.env up -d`, \
+                                with `kv-server dev --enable-faults`, or with the setting `enable_faults`";
+
 /// Returns a `kv-client` command line without a subcommand, with the endpoints and the key file of the
 /// cluster.
 pub fn command_line(program: &str, endpoints: &str, key_file: Option<&Path>) -> String {

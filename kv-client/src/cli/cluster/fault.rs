@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use kv_client::api::{MemberFault, MemberFaultsRequest, Status};
+use kv_client::shell::ALLOW_FAULTS;
 use kv_client::survey::{Link, Survey};
 use rpc_core::driver::fault::{Direction, LinkPolicy};
 use serde::Serialize;
@@ -136,7 +137,7 @@ impl Fault {
         if let Some(closed) =
             statuses.iter().find(|it| !it.faults_enabled && !plan.faults_at(it.id).is_empty())
         {
-            let message = format!("not changed: {} {NOT_ENABLED}", names::node(&roster, closed.id));
+            let message = format!("not changed: {} {ALLOW_FAULTS}", names::node(&roster, closed.id));
             return Err(context.fail(Exit::NotApplied, "faults_disabled", message));
         }
 
@@ -274,5 +275,3 @@ fn microseconds(text: &str) -> anyhow::Result<u32> {
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// A node holds the delayed packets in its memory.
 const DELAY_MAX: Duration = Duration::from_secs(10);
-const NOT_ENABLED: &str = "does not allow faults. Start the nodes with `kv-server dev --enable-faults`, with \
-                           `KV_ENABLE_FAULTS=true docker-compose up -d`, or with the setting `enable_faults`";

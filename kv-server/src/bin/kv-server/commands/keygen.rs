@@ -52,7 +52,10 @@ fn create(file: &Path) -> Result<(), Exit> {
 
 /// Creates `file` with a new random key.
 pub(crate) fn make(runtime: &Runtime, file: &Path) -> Result<(), Exit> {
-    key_file::write(file, &random(runtime)).map_err(Exit::KeyFile)
+    key_file::write(file, &random(runtime)).map_err(Exit::KeyFile)?;
+    // Under Compose, root makes the key of the nodes.
+    kv_client::ownership::hand_over_files();
+    Ok(())
 }
 
 fn add(file: &Path) -> Result<(), Exit> {
