@@ -1,9 +1,10 @@
 # Two targets make the same image FROM scratch: one static program that is kv-server and kv-client, and empty folders for data and keys.
 #   runtime   (default) builds the programs in a container
 #   prebuilt  takes the programs that `.ci/static` built outside, and needs no registry:
-#             KV_BUILD_TARGET=prebuilt docker-compose up -d --build
+#             KV_BUILD_TARGET=prebuilt docker compose up -d --build
 # `kubeadm` and `kubeadm-prebuilt` take the place of etcd's image: the program is also `etcd` in PATH, and runs as root, who owns
 # the certificates and the data on a control plane. docs/guides/kubeadm.md says which tag they need.
+# `runtime-tests` and `prebuilt-tests` have only jepsen-tests, for the service `tests`.
 # The classic builder builds every stage up to its target. So `prebuilt` stands first, where it pulls nothing, and its patterns
 # match nothing in a checkout without those programs: a stage without them is no error.
 FROM scratch AS prebuilt
@@ -11,6 +12,10 @@ COPY LICENSE-MIT target/docker/bi[n] /
 COPY --chown=65532:65532 LICENSE-MIT target/docker/volume[s] /
 USER 65532:65532
 ENTRYPOINT ["/kv-server"]
+
+FROM scratch AS prebuilt-tests
+COPY LICENSE-MIT target/docker/test[s] /
+ENTRYPOINT ["/jepsen-tests"]
 
 FROM scratch AS kubeadm-prebuilt
 COPY LICENSE-MIT target/docker/bi[n] target/docker/etc[d] /
@@ -51,3 +56,13 @@ COPY --from=build /src/LICENSE-MIT /src/target/docker/bin /
 COPY --from=build --chown=65532:65532 /src/target/docker/volumes /
 USER 65532:65532
 ENTRYPOINT ["/kv-server"]
+
+FROM build AS build-tests
+RUN KV_BUILD_TESTS=true .ci/static
+
+FROM scratch AS runtime-tests
+COPY --from=build-tests /src/LICENSE-MIT /src/target/docker/tests /
+ENTRYPOINT ["/jepsen-tests"]
+
+# The last stage is the default target.
+FROM runtime

@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from pathlib import Path
 from typing import Any
 
-from readme.commands import BUILD_SECONDS, must_succeed
-from rig import TOP, Ended, Missing, Rig, eventually
+from readme.commands import BUILD_SECONDS, Command, must_succeed
+from rig import TOP, Ended, Missing, Rig, eventually, tools
 
 NODES = (1, 2, 3)
+# Owner of the directory `files`: neither root nor the user of the nodes.
+USER = 1234
 # No server answers for names that the engine does not know, so the lookup of a dead container takes ten seconds.
 OVERRIDE = """
 services:
@@ -18,11 +21,12 @@ services:
   node2: { dns: 127.0.0.1 }
   node3: { dns: 127.0.0.1 }
   cli: { dns: 127.0.0.1 }
+  tests: { dns: 127.0.0.1 }
 networks:
   cluster:
     ipam:
       config:
-        - subnet: 198.18.77.0/24
+        - subnet: 198.18.${RIG_SUBNET:-77}.0/24
 """
 
 
@@ -32,16 +36,20 @@ def need_docker(rig: Rig) -> None:
 
 
 class Compose:
-    """Containers and volumes that end with the scenario.
+    """Containers and volumes that end with the scenario. They are built from `checkout`.
 
     RIG_BUILD_PROFILE chooses the Cargo profile of their image. RIG_BUILD_TARGET=prebuilt takes target/docker instead.
     """
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: Rig, checkout: Path = TOP) -> None:
         need_docker(rig)
         self.rig = rig
         # Paths of bind mounts are relative to the first file, and must not lead into the repository.
-        self._files = [str(shutil.copy(TOP / "docker-compose.yml", rig.folder))]
+        self._files = [str(shutil.copy(checkout / "docker-compose.yml", rig.folder))]
+        shutil.copy(checkout / "faults.env", rig.folder)
+        self.files = rig.folder / "files"
+        self.files.mkdir()
+        os.chown(self.files, USER, USER)
         target = os.environ.get("RIG_BUILD_TARGET")
         self.env = {
             # Always the same, so that a run removes what a killed one has left.
@@ -51,8 +59,9 @@ class Compose:
             "KV_BUILD_TARGET": target,
         }
         self.override(OVERRIDE)
-        self.override(json.dumps({"services": {"node1": {"build": {"context": str(TOP)}}}}))
-        self._program = ["docker-compose"] if shutil.which("docker-compose") else ["docker", "compose"]
+        built = {"build": {"context": str(checkout)}}
+        self.override(json.dumps({"services": {"node1": built, "tests": built}}))
+        self._program = [str(tools.docker_compose())]
         if target != "prebuilt":
             rig.run(TOP / ".ci/rust-image", seconds=BUILD_SECONDS)
         self._remove()
@@ -67,12 +76,19 @@ class Compose:
 
     def shell(self, block: str, code: int = 0) -> Ended:
         """Runs commands of the manual in the scenario's folder."""
-        functions = f'docker-compose() {{ command {" ".join(self._program)} "$@"; }}\nsudo() {{ "$@"; }}\n'
+        functions = f'docker() {{ [ "$1" = compose ] && shift && {self._program[0]} "$@"; }}\nsudo() {{ "$@"; }}\n'
         script = functions + must_succeed(block)
         return self.rig.run("bash", "-ec", script, code=code, env=self.env, seconds=BUILD_SECONDS)
 
-    def run(self, *arguments: object) -> Ended:
-        return self.rig.run(*self._program, *arguments, env=self.env, cwd=TOP, seconds=BUILD_SECONDS)
+    def run(self, *arguments: object, code: int = 0) -> Ended:
+        folder = self.rig.folder
+        return self.rig.run(*self._program, *arguments, code=code, env=self.env, cwd=folder, seconds=BUILD_SECONDS)
+
+    def type(self, command: Command) -> None:
+        """Runs a command of the README, and checks its exit code and its output."""
+        docker, compose, *arguments = command.text.split()
+        assert (docker, compose) == ("docker", "compose")
+        command.check(self.run(*arguments, code=command.code).output)
 
     def up(self, *options: str) -> None:
         """Starts the nodes, and waits until they are healthy and take writes."""

@@ -1,16 +1,17 @@
 """The cluster of docker-compose.yml."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
 from network.clients import RunningClients
 from readme.commands import BUILD_SECONDS, commands
-from readme.rollback import see_a_rollback
+from readme.rollback import HEADING
 from rig import TOP, Rig, eventually
 
-from .compose import NODES, Compose
+from .compose import NODES, USER, Compose
 
 pytestmark = pytest.mark.timeout(BUILD_SECONDS)
 
@@ -22,9 +23,7 @@ OTHER_ADDRESSES = {f"node{node}": {"networks": {"cluster": {"ipv4_address": f"19
 def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
     compose = Compose(rig)
     for command in commands("Three containers"):
-        program, *arguments = command.text.split()
-        assert program == "docker-compose"
-        command.check(compose.run(*arguments).output)
+        compose.type(command)
 
     compose.up()
     assert compose.cli("get", "a") == "1"
@@ -41,6 +40,9 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
 
     # A scenario of its own would cost the gate another cluster.
     recreate_under_running_clients(compose)
+    for command in commands(HEADING):
+        compose.type(command)
+    assert (compose.files / "put.token").stat().st_uid == USER
 
 
 def recreate_under_running_clients(compose: Compose) -> None:
@@ -63,11 +65,25 @@ def member_urls(rig: Rig, host: str) -> list[list[str]]:
     return sorted(member.get("clientURLs", []) for member in listed.json()["members"])
 
 
-def test_the_rollback_of_the_readme(rig: Rig) -> None:
-    compose = Compose(rig)
-    compose.env["KV_ENABLE_FAULTS"] = "true"
+def test_the_three_uses_from_a_checkout_on_windows(rig: Rig) -> None:
+    checkout = rig.folder / "checkout"
+    rig.run("git", "clone", "--config=core.autocrlf=true", "--config=core.symlinks=false", TOP, checkout)
+    compose = Compose(rig, checkout)
     compose.up("--build")
-    see_a_rollback(rig)
+    compose.cli("put", "a", "1")
+    compose.cli("snapshot", "save", "backup")
+
+    compose.run("build", "tests")
+    refusal = compose.run("run", "--rm", "-T", "tests", code=10).output
+    advice = re.search(r"`docker compose (.*?)`", refusal)
+    assert advice, refusal
+    compose.run(*advice[1].split())
+    assert "PASSED" in compose.run("run", "--rm", "-T", "tests", f"--seed={rig.seed}").output
+
+    for file in ("backup", f"jepsen-run-{rig.seed}/report.html"):
+        assert (compose.files / file).stat().st_uid == USER
+    assert len(compose.cli("export").splitlines()) == 1, "the run has left keys"
+    assert compose.cli("fault", "show") == "no faults"
 
 
 def test_a_node_without_its_volume_is_unhealthy_until_it_has_rejoined(rig: Rig) -> None:

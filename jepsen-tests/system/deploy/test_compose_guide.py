@@ -1,13 +1,13 @@
 """The commands and files of docs/guides/compose.md."""
 
-import os
+import copy
 
 import pytest
 from lab.guide import blocks
 from readme.commands import BUILD_SECONDS
 from rig import Rig, eventually, tools
 
-from .compose import NODES, Compose
+from .compose import NODES, USER, Compose
 
 pytestmark = pytest.mark.timeout(BUILD_SECONDS)
 
@@ -42,6 +42,24 @@ def test_applications_on_both_sides_follow_the_member_list(rig: Rig, compose: Co
     for node in NODES:
         assert f"http://node{node}:7380 is healthy" in inside
         assert f"http://127.0.0.1:{7379 + node} is healthy" in outside
+
+
+def test_files_belong_to_the_user(compose: Compose) -> None:
+    follow(compose, "Files")
+    assert (compose.files / "keys.jsonl").stat().st_uid == USER
+
+
+def test_a_second_copy_runs_beside_the_first(rig: Rig, compose: Compose) -> None:
+    heading = "Other ports, or a second copy"
+    (rig.folder / "second.env").write_text(blocks("compose", heading, "ini")[0])
+    second = copy.copy(compose)
+    second.env = {**compose.env, "COMPOSE_PROJECT_NAME": None, "RIG_SUBNET": 78}
+    rig.cleanup.callback(second.run, "--env-file=second.env", "down", "--volumes", "--timeout=5")
+    follow(second, heading)
+
+    rig.run(rig.kv_client, "put", "a", "2", "--endpoints=127.0.0.1:8302")
+    assert rig.run("curl", "-fsS", "http://127.0.0.1:8382/kv/a").stdout == "2"
+    assert compose.cli("get", "a") == "1"
 
 
 def test_backup_and_restore(rig: Rig, compose: Compose) -> None:
@@ -92,9 +110,6 @@ def test_a_key_and_no_http_port_shut_strangers_out(rig: Rig, compose: Compose) -
 
 def test_partitions(rig: Rig, compose: Compose) -> None:
     assert "KV_ENABLE_FAULTS=false" in compose.inspect(1)["Config"]["Env"]
-    (rig.folder / "target/debug").mkdir(parents=True)
-    os.symlink(rig.jepsen_tests(), rig.folder / "target/debug/jepsen-tests")
-
     follow(compose, "Test partitions")
     for node in NODES:
         assert "KV_ENABLE_FAULTS=true" in compose.inspect(node)["Config"]["Env"]

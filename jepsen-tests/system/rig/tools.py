@@ -42,6 +42,13 @@ def rclone() -> Path:
     return conda("rclone=1.73") / "rclone"
 
 
+def docker_compose() -> Path:
+    """Returns Compose v2, or with RIG_COMPOSE=1 the distribution's docker-compose 1.29."""
+    if os.environ.get("RIG_COMPOSE") == "1":
+        return system("docker-compose", "docker-compose")
+    return conda("docker-compose=2.40") / "docker-compose"
+
+
 def helm() -> Path:
     return conda("kubernetes-helm=4.2.0") / "helm"
 
