@@ -21,8 +21,11 @@ class RunningClients:
     """`kv-client watch` and a Python client, which both follow the key `greeting`. `enter` precedes their commands."""
 
     def __init__(self, rig: Rig, variables: Variables, enter: Sequence[object] = ()) -> None:
-        # Without a revision, the watch could miss a write while it starts.
-        watch = [rig.kv_client, "watch", "greeting", "--after=0"]
+        # Without a revision, the watch could miss a write while it starts. A new cluster may have writes from before its
+        # history begins, but no lease.
+        mark = [rig.kv_client, "put", "mark", "", "--ttl=1h", "--output=json"]
+        revision = eventually("a history", lambda: rig.run(*enter, *mark, env=variables)).json()["rev"]
+        watch = [rig.kv_client, "watch", "greeting", f"--after={revision}"]
         self.watch = rig.start("watch", *enter, *watch, env=variables)
         self.python = rig.start("python", *enter, *application(100_000), env=variables)
 
