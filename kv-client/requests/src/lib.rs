@@ -36,14 +36,14 @@ pub use connect::environment::SettingsError;
 pub use connect::key_source::KeySource;
 pub use connect::user_key::{Key, UserKey};
 pub use connect::{CALLS_MAX, Connect, ConnectError};
+#[cfg(unix)]
+#[doc(hidden)]
+pub use console::ownership;
 #[doc(hidden)]
 pub use console::{calendar, load, memory, period, settings_file, shell, size, survey, terminal};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use console::{log_fields, point};
-#[cfg(unix)]
-#[doc(hidden)]
-pub use console::ownership;
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;

@@ -122,8 +122,12 @@ impl SimCluster {
             claims.push(claim("kv_raft_leader", Fact::CanLead(node), true));
         }
 
-        let health = KvClient::new(peer.remote(address(node))).health_local().timeout(PROBE_TIMEOUT).await;
-        claims.push(claim("health", Fact::Stores(node), health.is_ok_and(|health| health.healthy)));
+        // A real probe runs on the node's machine, where no firewall is in its way.
+        if !self.state().failing_sends.contains(&node) {
+            let health =
+                KvClient::new(peer.remote(address(node))).health_local().timeout(PROBE_TIMEOUT).await;
+            claims.push(claim("health", Fact::Stores(node), health.is_ok_and(|health| health.healthy)));
+        }
 
         let routes = [
             ("/livez", Fact::Runs(node)),
@@ -179,6 +183,8 @@ impl SimCluster {
             || links.policy.is_some()
             || !links.policies.is_empty();
         let has_weak_disks = disks.sync_time > SYNC_TIME_CALM || !disks.full.is_empty();
+        let from = |node: u64| self.nodes.iter().filter(move |to| **to != node).map(move |to| (node, *to));
+        let muted = state.failing_sends.iter().flat_map(|node| from(*node));
         Truth {
             running: running.iter().map(|(node, _)| (*node, state.generations[node])).collect(),
             members,
@@ -186,7 +192,7 @@ impl SimCluster {
             voter_count: listed.iter().filter(|member| member.voter).count(),
             stalled: disks.stalled.clone(),
             full: disks.full.clone(),
-            cut: links.cut.clone(),
+            cut: links.cut.iter().copied().chain(muted).collect(),
             // A node whose clock gains for seconds refuses heartbeats as late, and is then rightly reported.
             is_doubtful: has_link_faults
                 || state.are_clocks_drifting
