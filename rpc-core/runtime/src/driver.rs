@@ -12,6 +12,7 @@ mod datagram;
 pub mod fault;
 pub mod names;
 mod pauses;
+mod platform;
 pub mod system;
 pub mod udp;
 pub mod usage;

@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 
 use super::pauses::Pauses;
+use super::platform::{monotonic_ns, since_boot};
 use crate::{Abort, Backend, BootTime, BoxFuture, Instant, Runtime};
 
 /// Returns the runtime of this process. Tasks are spawned on the tokio runtime of `handle`.
@@ -102,24 +103,6 @@ impl Backend for System {
         // Faulty processors report success with these two numbers.
         rand_core::TryRng::try_next_u64(&mut generator).ok().filter(|number| ![0, u64::MAX].contains(number))
     }
-}
-
-/// Returns the clock of [`std::time::Instant`] as a number, if it can be read directly. That takes half as many instructions.
-fn monotonic_ns() -> Option<u64> {
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    return nix::time::clock_gettime(nix::time::ClockId::CLOCK_MONOTONIC)
-        .ok()
-        .map(|now| now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64);
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    None
-}
-
-/// Returns the time of the system's boot clock, if it has one.
-fn since_boot() -> Option<Duration> {
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    return nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).ok().map(Duration::from);
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
-    None
 }
 
 /// Polls `future` on this thread until it is done. The thread sleeps in between.

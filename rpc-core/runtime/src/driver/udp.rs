@@ -8,9 +8,8 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quinn_udp::{EcnCodepoint, RecvMeta, UdpSockRef, UdpSocketState};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 
+use super::platform::{Registered, bind, without_timestamps};
 use super::{Datagram, DatagramSocket, Ecn, Probe, Transmit, canonical};
 
 /// Number of receive buffers per call. With GRO each can hold up to 64 KiB of datagrams from one sender.
@@ -24,11 +23,7 @@ const KERNEL_BUFFER_SIZE: usize = 4 * 1024 * 1024;
 /// returns are [`canonical`].
 #[derive(Debug)]
 pub struct UdpSocket {
-    /// Registered for receiving only. Otherwise the kernel would wake the runtime after every datagram sent,
-    /// because there is room for the next.
-    socket: AsyncFd<std::net::UdpSocket>,
-    /// The same socket, registered for sending while the kernel's buffer is full.
-    full: Mutex<Option<AsyncFd<std::net::UdpSocket>>>,
+    socket: Registered,
     state: UdpSocketState,
     local_addr: SocketAddr,
     /// Set if the kernel's socket uses IPv6, even if `local_addr` does not.
@@ -54,9 +49,8 @@ impl UdpSocket {
         let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), KERNEL_BUFFER_SIZE);
         let local_addr = canonical(socket.local_addr()?);
         let buffers = Mutex::new(vec![0; BATCH_COUNT * BUFFER_SIZE]);
-        let socket = register(socket, Interest::READABLE)?;
-        let full = Mutex::default();
-        Ok(Self { socket, full, state, local_addr, is_ipv6: address.is_ipv6(), is_batching: true, buffers })
+        let socket = Registered::new(socket)?;
+        Ok(Self { socket, state, local_addr, is_ipv6: address.is_ipv6(), is_batching: true, buffers })
     }
 
     /// Binds to a free port on all addresses, to reach peers of both IP versions. Uses only IPv4 on a machine
@@ -116,20 +110,6 @@ impl UdpSocket {
         }
         Ok(count == BATCH_COUNT.min(quinn_udp::BATCH_SIZE))
     }
-
-    /// Waits until the kernel's buffer has room for more datagrams.
-    fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut full = self.full.lock();
-        let socket = match full.take() {
-            Some(socket) => socket,
-            None => register(self.socket.get_ref().try_clone()?, Interest::WRITABLE)?,
-        };
-        let room = socket.poll_write_ready(cx).map_ok(drop);
-        if room.is_pending() {
-            *full = Some(socket);
-        }
-        room
-    }
 }
 
 impl DatagramSocket for UdpSocket {
@@ -139,19 +119,10 @@ impl DatagramSocket for UdpSocket {
 
     fn poll_recv(&self, cx: &mut Context<'_>, datagrams: &mut Vec<Datagram>) -> Poll<io::Result<()>> {
         loop {
-            let mut readiness = ready!(self.socket.poll_read_ready(cx))?;
-            match readiness.try_io(|_| self.recv(datagrams)) {
+            match ready!(self.socket.poll_recv(cx, || self.recv(datagrams))) {
                 // ICMP errors of earlier sends. Datagrams of other peers may follow.
-                Ok(Err(error)) if is_peer_error(&error) => {}
-                Ok(received) => {
-                    // Saves the call that would only find that there are no more. Later datagrams wake the
-                    // runtime again.
-                    if let Ok(false) = received {
-                        readiness.clear_ready();
-                    }
-                    return Poll::Ready(received.map(|_| ()));
-                }
-                Err(_would_block) => {}
+                Err(error) if is_peer_error(&error) => {}
+                received => return Poll::Ready(received),
             }
         }
     }
@@ -185,20 +156,17 @@ impl DatagramSocket for UdpSocket {
             segment_size: transmit.segment_size,
             src_ip: transmit.source,
         };
-        loop {
+        self.socket.poll_send(cx, || {
             match self.state.try_send(UdpSockRef::from(self.socket.get_ref()), &datagrams) {
-                Ok(()) => return Poll::Ready(Ok(())),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    ready!(self.poll_room(cx))?;
-                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(error),
                 // These say nothing about the destination. The datagrams are lost, and smaller or single ones follow.
                 Err(error) if quinn_udp::is_msg_size_err(&error) || transmit.segment_size.is_some() => {
                     tracing::trace!(destination = %transmit.destination, %error, "datagram not sent");
-                    return Poll::Ready(Ok(()));
+                    Ok(())
                 }
-                Err(error) => return Poll::Ready(Err(error)),
+                sent => sent,
             }
-        }
+        })
     }
 
     /// Only a connected socket learns of ICMP errors by itself. Linux can report them to others too (`IP_RECVERR`), but then
@@ -219,52 +187,6 @@ impl DatagramSocket for UdpSocket {
         if self.is_batching { self.state.max_gso_segments() } else { 1 }
     }
 }
-
-/// Registers a socket with the current runtime, for one direction.
-#[allow(
-    deprecated,
-    reason = "the replacement is unsafe code, because of types that change their descriptor; a socket does not"
-)]
-fn register(socket: std::net::UdpSocket, interest: Interest) -> io::Result<AsyncFd<std::net::UdpSocket>> {
-    AsyncFd::with_interest(socket, interest)
-}
-
-/// Binds a socket. A socket on `[::]` also accepts IPv4, whatever the default of the system is.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn bind(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    use std::os::fd::AsRawFd;
-
-    use nix::sys::socket::{
-        AddressFamily, SockFlag, SockType, SockaddrIn6, bind, setsockopt, socket, sockopt::Ipv6V6Only,
-    };
-
-    match address {
-        SocketAddr::V6(address) if address.ip().is_unspecified() => {
-            let bound = socket(AddressFamily::Inet6, SockType::Datagram, SockFlag::SOCK_CLOEXEC, None)?;
-            setsockopt(&bound, Ipv6V6Only, &false)?;
-            bind(bound.as_raw_fd(), &SockaddrIn6::from(address))?;
-            Ok(bound.into())
-        }
-        _ => std::net::UdpSocket::bind(address),
-    }
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn bind(address: SocketAddr) -> io::Result<std::net::UdpSocket> {
-    std::net::UdpSocket::bind(address)
-}
-
-/// Disables receive timestamps, which quinn-udp 0.6.3 enables and this crate does not use. quinn-udp has a
-/// buffer of 96 bytes for control messages. With timestamps, the kernel returns 112 (IPv4) or 120 bytes
-/// (IPv6) for datagrams received together, so the ECN mark, which comes last, would be cut off.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn without_timestamps(socket: &std::net::UdpSocket) {
-    // If this fails, marks may be lost. Senders detect that and stop marking.
-    let _ = nix::sys::socket::setsockopt(socket, nix::sys::socket::sockopt::ReceiveTimestampns, &false);
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-const fn without_timestamps(_: &std::net::UdpSocket) {}
 
 const fn sent(ecn: Ecn) -> Option<EcnCodepoint> {
     match ecn {
@@ -310,6 +232,9 @@ mod tests {
         let to = address.is_unspecified().then_some(ip);
         for ecn in [Ecn::Ect0, Ecn::NotEct, Ecn::Ce, Ecn::Ect1] {
             for (size, segment_size) in [(40, None), (100, Some(40))] {
+                if segment_size.is_some() && one.segments_max() == 1 {
+                    continue;
+                }
                 let contents = vec![7; size];
                 let transmit = Transmit { destination, source: to, size, segment_size, ecn };
                 poll_fn(|cx| one.poll_send(cx, &transmit, &contents)).await;
@@ -328,29 +253,27 @@ mod tests {
         Ok(())
     }
 
-    #[tokio::test]
-    async fn a_socket_with_room_is_ready_and_keeps_no_registration_for_sending() {
-        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-        for _ in 0..3 {
-            poll_fn(|cx| socket.poll_room(cx)).await.unwrap();
-            assert!(socket.full.lock().is_none());
+    /// As [`cross`], but passes on a machine without IPv6.
+    async fn cross_ipv6(address: Ipv6Addr, ip: IpAddr) {
+        match cross(address.into(), ip).await {
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
+            crossed => crossed.unwrap(),
         }
     }
 
     #[tokio::test]
     async fn marks_and_addresses_travel_in_the_ip_header() {
-        let (four, six) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
+        cross(Ipv4Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()).await.unwrap();
+        for address in [Ipv6Addr::LOCALHOST, Ipv6Addr::UNSPECIFIED] {
+            cross_ipv6(address, Ipv6Addr::LOCALHOST.into()).await;
+        }
+    }
+
+    #[cfg(all(target_os = "linux", not(kv_portable)))]
+    #[tokio::test]
+    async fn a_socket_on_all_addresses_sends_from_a_second_one() {
         let second = IpAddr::from([127, 0, 0, 2]);
-        for (address, ip) in [(four, four), (Ipv4Addr::UNSPECIFIED.into(), second)] {
-            cross(address, ip).await.unwrap();
-        }
-        for (address, ip) in
-            [(six, six), (Ipv6Addr::UNSPECIFIED.into(), six), (Ipv6Addr::UNSPECIFIED.into(), second)]
-        {
-            match cross(address, ip).await {
-                Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {}
-                crossed => crossed.unwrap(),
-            }
-        }
+        cross(Ipv4Addr::UNSPECIFIED.into(), second).await.unwrap();
+        cross_ipv6(Ipv6Addr::UNSPECIFIED, second).await;
     }
 }
