@@ -20,6 +20,12 @@ async fn peer(address: &str) -> Peer {
     Peer::bind(address, Security::insecure(), echo()).await.expect("an address of this machine")
 }
 
+/// Addresses of this machine. Only Linux has all of 127.0.0.0/8.
+#[cfg(all(target_os = "linux", not(kv_portable)))]
+const LOOPBACK: [&str; 5] = ["127.0.0.1", "127.0.0.2", "127.0.0.3", "::ffff:127.0.0.3", "::1"];
+#[cfg(not(all(target_os = "linux", not(kv_portable))))]
+const LOOPBACK: [&str; 3] = ["127.0.0.1", "::ffff:127.0.0.1", "::1"];
+
 #[tokio::test]
 async fn every_peer_is_answered_from_the_address_that_it_wrote_to() {
     let has_ipv6 = UdpSocket::bind("[::1]:0".parse().expect("an address")).is_ok();
@@ -32,7 +38,7 @@ async fn every_peer_is_answered_from_the_address_that_it_wrote_to() {
                 continue;
             }
             let (server, client) = (peer(server).await, peer(client).await);
-            for written in ["127.0.0.1", "127.0.0.2", "127.0.0.3", "::ffff:127.0.0.3", "::1"] {
+            for written in LOOPBACK {
                 let ip: IpAddr = written.parse().expect("an address");
                 let own = server.local_addr();
                 let serves =
@@ -54,5 +60,6 @@ async fn every_peer_is_answered_from_the_address_that_it_wrote_to() {
             server.close().await;
         }
     }
-    assert!(calls >= 2 * (4 + 6), "{calls} calls");
+    // Without IPv6, two clients call 127.0.0.1 of one server and all IPv4 addresses of another, twice each.
+    assert!(calls >= 2 * 2 * LOOPBACK.len(), "{calls} calls");
 }
