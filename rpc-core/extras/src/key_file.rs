@@ -1,21 +1,21 @@
 //! Key files. They are created with safe permissions, and refused if other users can read them.
+//!
+//! On Windows, a key file has the permissions of its folder, and they are not checked.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use rpc_core_transport::security::{KeyError, SharedKey};
 
+use crate::platform;
 use crate::shell::quote;
-use crate::text_file::{is_private, is_utf16};
+use crate::text_file::is_utf16;
 
 /// Maximum number of bytes read from a file. A key is much shorter.
 const SIZE_MAX: u64 = 4_096;
-/// Permissions of a new file: only the owner may read and write.
-const MODE: u32 = 0o600;
 
 /// Writes `key` to a new file that only its owner can read, and syncs it.
 ///
@@ -34,7 +34,7 @@ pub fn write_text(path: &Path, key: &str) -> Result<(), KeyFileError> {
         io::ErrorKind::AlreadyExists => KeyFileError::new(path, Problem::Exists),
         _ => KeyFileError::new(path, Problem::Write(error)),
     };
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(path).map_err(failed)?;
+    let mut file = platform::create_private(path).map_err(failed)?;
     file.write_all(key.as_bytes()).and_then(|()| file.sync_all()).map_err(failed)
 }
 
@@ -55,10 +55,9 @@ fn replace(path: &Path, key: &str) -> io::Result<()> {
     };
     let mut temporary = target.clone().into_os_string();
     temporary.push(format!(".{}.new", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&temporary)?;
+    let mut file = platform::create_private(Path::new(&temporary))?;
     let mut put_in_place = || {
-        fchown(&file, Some(before.uid()), Some(before.gid()))?;
-        file.set_permissions(before.permissions())?;
+        platform::copy_access(&before, &file)?;
         file.write_all(key.as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, &target)
@@ -68,7 +67,7 @@ fn replace(path: &Path, key: &str) -> io::Result<()> {
         let _ = fs::remove_file(&temporary);
         return Err(error);
     }
-    File::open(folder)?.sync_all()
+    platform::sync_folder(folder)
 }
 
 /// Reads the key of a cluster. Of two keys, it returns the old one: [`read_as`] returns both as a
@@ -92,8 +91,7 @@ pub fn read_as<K: FromStr<Err = KeyError>>(path: &Path) -> Result<K, KeyFileErro
     if metadata.is_dir() {
         return Err(failed(io::ErrorKind::IsADirectory.into()));
     }
-    let mode = metadata.mode() & 0o777;
-    if !is_private(mode, metadata.uid()) {
+    if let Some(mode) = platform::exposing_mode(&metadata) {
         return Err(KeyFileError::new(path, Problem::Readable { mode }));
     }
     let mut bytes = Vec::new();
@@ -198,9 +196,10 @@ impl std::error::Error for KeyFileError {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::fs::Permissions;
-    use std::os::unix::fs::{PermissionsExt, symlink};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
     use super::*;
 
@@ -223,7 +222,7 @@ mod tests {
         assert!(refused.ends_with(&format!("chmod 600 {}", path.display())), "{refused}");
 
         let other = folder.join("other");
-        OpenOptions::new().write(true).create_new(true).mode(MODE).open(&other).unwrap();
+        platform::create_private(&other).unwrap();
         assert!(read(&other).unwrap_err().to_string().contains("holds no key"));
         fs::write(&other, [0xff; 32]).unwrap();
         assert!(read(&other).unwrap_err().to_string().contains("holds no key"));

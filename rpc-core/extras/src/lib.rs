@@ -13,5 +13,6 @@ pub mod gather;
 #[cfg(feature = "gossip")]
 pub mod gossip;
 pub mod key_file;
+mod platform;
 pub mod shell;
 pub mod text_file;
