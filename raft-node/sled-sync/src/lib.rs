@@ -7,15 +7,18 @@
 //! With `O_DSYNC`, sled's assumption holds. sled has no setting for that flag, and Linux cannot add it to an
 //! open file. So the file is opened again, and the new descriptor takes the number of sled's. That needs the
 //! only unsafe block of the workspace.
+//!
+//! On macOS, `O_DSYNC` does not flush the cache of the disk. But there sled follows each write with `File::sync_all`, which
+//! is `F_FULLFSYNC`. The flag still makes a write report its own error, which a sync of another thread could consume.
 
-use std::fs::{self, File, Metadata};
+mod platform;
+
+use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
-use std::os::unix::fs::MetadataExt;
 
-use rustix::fs::{FlockOperation, Mode, OFlags, fcntl_getfl, flock, fstat, open};
-use rustix::io::{DupFlags, dup3};
+use rustix::fs::{FlockOperation, Mode, OFlags, Stat, fcntl_getfl, flock, fstat, open, stat};
 use rustix::process::{Resource, getrlimit};
 
 /// Makes all later writes of `db` to its file synchronous. Earlier ones still need a flush and a sync.
@@ -27,7 +30,7 @@ use rustix::process::{Resource, getrlimit};
 /// Fails if the file cannot be opened or locked. `db` must then be dropped.
 pub fn make_writes_durable(db: &sled::Db) -> io::Result<()> {
     let path = db.context.get_path().join("db");
-    let mut descriptor = find_writer(&fs::metadata(&path)?)?;
+    let mut descriptor = find_writer(&stat(&path)?)?;
     let synchronous = File::from(open(&path, OFlags::RDWR | OFlags::DSYNC | OFlags::CLOEXEC, Mode::empty())?);
 
     // The lock belongs to the open file, not to the number. It must last until sled's last thread has ended.
@@ -35,14 +38,14 @@ pub fn make_writes_durable(db: &sled::Db) -> io::Result<()> {
     synchronous.try_lock()?;
 
     // The exchange is atomic, so sled's threads may be running. They pass an offset with each read and write.
-    Ok(dup3(&synchronous, &mut descriptor, DupFlags::CLOEXEC)?)
+    platform::redirect(&mut descriptor, &synchronous)
 }
 
 /// Returns the descriptor through which this process writes to `file`. It stays the property of its owner.
 ///
 /// Tries the numbers in order, because `/proc` may not be mounted. The kernel assigns the lowest free number,
 /// so the search is short.
-fn find_writer(file: &Metadata) -> io::Result<ManuallyDrop<OwnedFd>> {
+fn find_writer(file: &Stat) -> io::Result<ManuallyDrop<OwnedFd>> {
     let limit = getrlimit(Resource::Nofile).current.and_then(|limit| RawFd::try_from(limit).ok());
     for number in 0..limit.unwrap_or(RawFd::MAX) {
         #[expect(unsafe_code, reason = "sled does not expose its descriptor")]
@@ -52,7 +55,7 @@ fn find_writer(file: &Metadata) -> io::Result<ManuallyDrop<OwnedFd>> {
         let descriptor = ManuallyDrop::new(unsafe { OwnedFd::from_raw_fd(number) });
         // The file is compared first: a number that refers to it is not closed and reused in between.
         let is_same_file =
-            fstat(&*descriptor).is_ok_and(|found| found.st_dev == file.dev() && found.st_ino == file.ino());
+            fstat(&*descriptor).is_ok_and(|found| found.st_dev == file.st_dev && found.st_ino == file.st_ino);
         if is_same_file && fcntl_getfl(&*descriptor).is_ok_and(|flags| flags.contains(OFlags::RDWR)) {
             return Ok(descriptor);
         }
