@@ -1,5 +1,11 @@
 //! Exchange of a descriptor, which differs between operating systems.
 
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 mod linux;
+#[cfg(not(all(target_os = "linux", not(kv_portable))))]
+mod portable;
 
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 pub(crate) use self::linux::*;
+#[cfg(not(all(target_os = "linux", not(kv_portable))))]
+pub(crate) use self::portable::*;
