@@ -7,5 +7,6 @@ pub(super) mod error;
 pub(super) mod folder;
 pub(super) mod lock;
 pub(super) mod os;
+pub(super) mod platform;
 pub(crate) mod seams;
 pub(super) mod sizes;

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use rustix::fs::{Advice, fadvise};
 use sled::IVec;
 
 use super::sled_files;
@@ -19,7 +18,7 @@ use crate::real::system::folder::{create_private_folder, space};
 use crate::real::system::lock::Lock;
 use crate::real::system::os::{OsFile, with_descriptor};
 use crate::real::system::seams::{Db, RowIter, Rows, Trees};
-use crate::real::system::{bad_blocks, ballast, directory, sizes};
+use crate::real::system::{bad_blocks, ballast, directory, platform, sizes};
 use crate::{damaged, is_bad_block, plant};
 
 /// Memory limit of sled's page cache in bytes. The state reads few old pages: its small values are in memory,
@@ -70,7 +69,7 @@ impl SledDb {
     }
 
     /// Syncs the database file. If that fails, records it for the next process. The descriptor is as old as
-    /// this store, so it also reports errors that sled's own syncs have encountered since then.
+    /// this store, so on Linux it also reports errors that sled's own syncs have encountered since then.
     fn sync_file(&self) -> io::Result<()> {
         self.file.sync_data().inspect_err(|_| record_failed_sync(&self.lock))
     }
@@ -128,7 +127,7 @@ impl Db for SledDb {
             return Ok(false);
         }
         let offset = u64::from(part) * SEGMENT_SIZE as u64;
-        fadvise(&self.file, offset, NonZeroU64::new(SEGMENT_SIZE as u64), Advice::DontNeed)?;
+        platform::drop_cache(&self.file, offset, NonZeroU64::new(SEGMENT_SIZE as u64))?;
         Ok(catching(|| Ok(sled_files::is_segment_intact(&self.db, &self.file, offset))).unwrap_or(false))
     }
 
@@ -141,7 +140,7 @@ impl Db for SledDb {
     }
 
     fn record_failure(&self) {
-        // The process stops soon. If sled reported the error, this sync shows whether a sync had failed.
+        // The process stops soon.
         let _ = self.sync_file();
     }
 }
@@ -195,8 +194,7 @@ impl Rows for SledRows {
 
 impl Drop for SledDb {
     fn drop(&mut self) {
-        // sled also writes between two saves, and may have failed. Only the record of a failed sync matters
-        // here.
+        // sled also writes between two saves, and may have failed.
         let _ = self.sync_file();
     }
 }
@@ -322,6 +320,7 @@ fn open_synchronous(config: &sled::Config) -> io::Result<sled::Db> {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use rustix::fs::OFlags;
 

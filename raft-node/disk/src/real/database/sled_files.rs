@@ -12,6 +12,7 @@ use sled::{DiskPtr, Log, LogRead, Lsn, MAX_MSG_HEADER_LEN, SEG_HEADER_LEN};
 
 use crate::is_bad_block;
 use crate::real::rows::limits::SEGMENT_SIZE;
+use crate::real::system::platform;
 
 const CHECKSUM_SIZE: usize = 4;
 /// A page table ends with its length and its checksum, which covers neither.
@@ -54,7 +55,7 @@ pub(crate) fn reread(path: &Path) -> io::Result<()> {
     let file = File::open(path)?;
     // Only blocks that have been written can be dropped.
     file.sync_all()?;
-    Ok(rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?)
+    Ok(platform::drop_cache(&file, 0, None)?)
 }
 
 /// Returns whether the segment at `offset` in the `file` of `db` is intact or unused.

@@ -8,10 +8,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate};
-
 use super::folder::private;
-use super::sizes;
+use super::{platform, sizes};
 use crate::Space;
 
 /// Name of the ballast file.
@@ -28,8 +26,7 @@ pub(crate) fn keep(folder: &Path, space: Space) -> u64 {
     if space.free < space.reserve() + size {
         return size;
     }
-    let taken =
-        private().open(&path).and_then(|file| Ok(fallocate(&file, FallocateFlags::empty(), 0, size)?));
+    let taken = private().open(&path).and_then(|file| Ok(platform::allocate(&file, size)?));
     if let Err(error) = taken {
         tracing::warn!(file = %path.display(), %error, "no ballast: a full disk may be too full to be opened");
         // A file without allocated space would be useless.

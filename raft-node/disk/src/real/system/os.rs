@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 use super::folder::{private, space, sync_new, while_syncing};
+use super::platform;
 use super::seams::{Access, File, Folder, Job, Scheduler};
 use crate::{Space, is_out_of_descriptors};
 
@@ -119,7 +119,7 @@ impl File for OsFile {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        match fallocate(&self.0, FallocateFlags::empty(), 0, size) {
+        match platform::allocate(&self.0, size) {
             Err(Errno::OPNOTSUPP | Errno::NOSPC) => Ok(()),
             allocated => Ok(allocated?),
         }
@@ -134,7 +134,7 @@ impl File for OsFile {
     }
 
     fn drop_cache(&self, offset: u64) {
-        let _ = fadvise(&self.0, offset, None, Advice::DontNeed);
+        let _ = platform::drop_cache(&self.0, offset, None);
     }
 }
 
@@ -166,5 +166,19 @@ impl Scheduler for OsScheduler {
         work: &mut dyn FnMut() -> io::Result<()>,
     ) -> io::Result<()> {
         while_syncing(sync, work)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_allocation_extends_a_file_and_never_shortens_it() {
+        let file = OsFile(tempfile::tempfile().unwrap());
+        for size in [2 * PAGE_SIZE, PAGE_SIZE] {
+            file.allocate(size).unwrap();
+            assert_eq!(file.size().unwrap(), 2 * PAGE_SIZE);
+        }
     }
 }
