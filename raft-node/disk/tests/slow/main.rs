@@ -1,6 +1,6 @@
 //! Memory of the real store and of sled, over many writes. The gate runs these: `cargo test --workspace --test slow`.
 
-#![cfg(target_os = "linux")]
+#![cfg(all(target_os = "linux", not(kv_portable)))]
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 #[path = "../../src/tests/alone.rs"]

@@ -74,6 +74,16 @@ impl SledDb {
         self.file.sync_data().inspect_err(|_| record_failed_sync(&self.lock))
     }
 
+    /// Records for the next process if one of sled's own syncs has failed.
+    fn record_failed_sync_of_sled(&self) {
+        let _ = self.sync_file();
+
+        // Where that sync cannot show it, any failed write counts. sled repeats its error at each later flush.
+        if !platform::SYNC_REPEATS_ERRORS && catching(|| self.db.flush()).is_err() {
+            record_failed_sync(&self.lock);
+        }
+    }
+
     /// Safeguard for rule 3: should sled create a blob in spite of all limits, it is synced before the data
     /// that refers to it.
     fn sync_blobs(&self) -> io::Result<()> {
@@ -141,7 +151,7 @@ impl Db for SledDb {
 
     fn record_failure(&self) {
         // The process stops soon.
-        let _ = self.sync_file();
+        self.record_failed_sync_of_sled();
     }
 }
 
@@ -195,7 +205,7 @@ impl Rows for SledRows {
 impl Drop for SledDb {
     fn drop(&mut self) {
         // sled also writes between two saves, and may have failed.
-        let _ = self.sync_file();
+        self.record_failed_sync_of_sled();
     }
 }
 

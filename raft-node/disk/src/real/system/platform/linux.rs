@@ -6,6 +6,9 @@ use std::num::NonZeroU64;
 use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate};
 use rustix::io::Result;
 
+/// True if a sync also reports the errors that syncs through other descriptors of the file have reported already.
+pub(crate) const SYNC_REPEATS_ERRORS: bool = true;
+
 /// Allocates space for the first `size` bytes of a file, and extends it if it is shorter.
 ///
 /// # Errors
