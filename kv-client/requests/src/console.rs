@@ -9,6 +9,7 @@ pub mod memory;
 #[cfg(unix)]
 pub mod ownership;
 pub mod period;
+mod platform;
 #[cfg(feature = "cli")]
 pub mod point;
 pub mod settings_file;

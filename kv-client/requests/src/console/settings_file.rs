@@ -7,7 +7,7 @@ use std::{env, fmt};
 
 use toml::{Table, Value};
 
-use super::period;
+use super::{period, platform};
 use crate::endpoint::{BadEndpoint, Endpoint};
 
 /// Endpoints if no setting names any: those of `kv-server dev`.
@@ -33,7 +33,7 @@ pub fn find_default() -> Option<PathBuf> {
     // A relative path would make the cluster depend on the working folder.
     let folder = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let own = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
-    let folders = own.as_deref().into_iter().chain([Path::new("/etc")]);
+    let folders = own.as_deref().into_iter().chain(platform::MACHINE_SETTINGS.map(Path::new));
     // A broken link counts, so that it is reported. A folder that this user may not enter has no file for it.
     folders.map(|folder| folder.join("kv/client.toml")).find(|file| file.symlink_metadata().is_ok())
 }

@@ -6,8 +6,8 @@
 //! escapes such as `\n` and `\u001b`, and bytes that are not UTF-8 by escapes such as `\xff`.
 
 use std::borrow::Cow;
+use std::env;
 use std::io::IsTerminal;
-use std::{env, fs};
 
 /// Returns text without control characters, except for newlines and tabs.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
@@ -70,13 +70,7 @@ pub fn has_colours(stream: &impl IsTerminal) -> bool {
 
 /// Returns whether this process ignores SIGHUP, because `nohup` started it. A handler changes the answer.
 pub fn is_hangup_ignored() -> bool {
-    fs::read_to_string("/proc/self/status").is_ok_and(|status| is_in_mask(&status))
-}
-
-/// Returns whether SIGHUP, signal 1, is in the mask of ignored signals.
-fn is_in_mask(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 != 0)
+    super::platform::is_hangup_ignored()
 }
 
 #[cfg(test)]
@@ -106,12 +100,5 @@ mod tests {
     fn a_key_cannot_reverse_the_rest_of_its_row() {
         assert_eq!(field("a\u{202e}b\u{2067}".as_bytes()), r#""a\u202eb\u2067""#);
         assert_eq!(field("שלום".as_bytes()), "שלום");
-    }
-
-    #[test]
-    fn only_the_mask_of_ignored_signals_counts() {
-        assert!(is_in_mask("Name:\tkv\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000000\n"));
-        assert!(!is_in_mask("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n"));
-        assert!(!is_in_mask(""));
     }
 }
