@@ -9,6 +9,7 @@ pub(super) mod log;
 pub(super) mod output;
 pub(super) mod password;
 pub(super) mod pasted;
+pub(super) mod platform;
 pub(super) mod reader;
 pub(super) mod signals;
 pub(super) mod token_file;

@@ -6,14 +6,15 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 
 use rustix::fs::{FileType, fstat};
-use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
+
+use super::platform::reader_closed;
 
 /// Waits until the reader of stdout has closed its pipe. Never completes if stdout is not a pipe.
 pub(crate) async fn end() {
     // A pipe may stay in blocking mode, since nothing is written through this value.
     if let Some(pipe) = stdout_pipe().and_then(|pipe| Sender::from_owned_fd_unchecked(pipe).ok())
-        && pipe.ready(Interest::ERROR).await.is_ok()
+        && reader_closed(&pipe).await.is_ok()
     {
         return;
     }

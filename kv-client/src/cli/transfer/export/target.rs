@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
+use crate::cli::io::platform::sync_files;
+
 /// Incomplete file or folder. It is removed with this value, also if a signal ends the command.
 pub(super) struct Target {
     path: PathBuf,
@@ -61,7 +63,7 @@ impl Target {
     /// Makes the content durable, and then gives it its name.
     pub(super) fn publish(self) -> anyhow::Result<()> {
         match self.kind {
-            Kind::Folder => sync_files(&self.handle)?,
+            Kind::Folder => sync_files(&self.part, &self.handle)?,
             _ => self.handle.sync_all()?,
         }
         // Unlike a rename, a link fails if the file was created meanwhile. Some file systems have no links.
@@ -86,16 +88,4 @@ impl Drop for Target {
             _ => fs::remove_file(&self.part),
         };
     }
-}
-
-/// Syncs all files in a folder at once. A sync for each one would take hours for a million keys.
-#[cfg(target_os = "linux")]
-fn sync_files(folder: &File) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(folder)?)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn sync_files(folder: &File) -> io::Result<()> {
-    rustix::fs::sync();
-    folder.sync_all()
 }
