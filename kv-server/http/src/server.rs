@@ -3,7 +3,7 @@
 //! This module leaves the meaning of a request to the router.
 
 mod facts;
-mod socket_diag;
+mod platform;
 mod sockets;
 mod streams;
 mod tasks;

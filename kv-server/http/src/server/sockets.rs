@@ -15,7 +15,7 @@ use rpc_core::driver::canonical;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
-use super::socket_diag::SocketDiag;
+use super::platform::{SocketDiag, limit_unsent};
 use super::{Accepted, Connections, Listener, PROBE_INTERVAL};
 use crate::config::{Access, Address, UnixAddress};
 use crate::conn::buffered::Buffered;
@@ -161,10 +161,8 @@ pub(crate) fn tcp_socket(address: SocketAddr) -> io::Result<TcpSocket> {
 fn set_options(stream: &TcpStream, is_measured: bool) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_INTERVAL).with_interval(PROBE_INTERVAL))?;
-    // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them. Bytes that are
-    // on their way do not count, so this does not slow a distant client.
-    #[cfg(target_os = "linux")]
-    socket.set_tcp_notsent_lowat(if is_measured { UNSENT_SIZE_MAX } else { UNMEASURED_SIZE_MAX } as u32)?;
+    // Otherwise, the kernel takes megabytes for a client that reads nothing, and small answers wait behind them.
+    limit_unsent(&socket, if is_measured { UNSENT_SIZE_MAX } else { UNMEASURED_SIZE_MAX })?;
     stream.set_nodelay(true)
 }
 

@@ -39,14 +39,11 @@ const FWD_ALLOC_AT: usize = 20;
 const WMEM_QUEUED_AT: usize = 24;
 
 /// Connection to the kernel.
-pub(super) struct SocketDiag(Mutex<Socket>);
+pub(crate) struct SocketDiag(Mutex<Socket>);
 
 impl SocketDiag {
     /// Connects, and checks that the kernel reports the socket that listens at `listener`. Some sandboxes do not.
-    pub(super) fn open(listener: SocketAddr) -> io::Result<Self> {
-        if !cfg!(target_os = "linux") {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
+    pub(crate) fn open(listener: SocketAddr) -> io::Result<Self> {
         let socket = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(NETLINK_SOCK_DIAG.into()))?;
         // The kernel answers within the call that sends the request.
         socket.set_nonblocking(true)?;
@@ -56,7 +53,7 @@ impl SocketDiag {
     }
 
     /// Returns the buffers of a connection. They are empty if it is gone.
-    pub(super) fn buffers(&self, local: SocketAddr, peer: SocketAddr) -> Buffers {
+    pub(crate) fn buffers(&self, local: SocketAddr, peer: SocketAddr) -> Buffers {
         self.ask(local, peer).unwrap_or_default()
     }
 
