@@ -14,6 +14,7 @@ mod json_log;
 pub(crate) mod notify;
 pub(crate) mod output;
 pub(crate) mod owner;
+pub(crate) mod platform;
 pub(crate) mod runtime;
 pub(crate) mod signals;
 pub(crate) mod temporary;

@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::repeats::{Folded, Repeats};
 use crate::process::exit::Exit;
+use crate::process::platform::sync_unless_stream;
 
 /// Open file.
 pub(crate) struct AuditFile {
@@ -200,11 +201,7 @@ impl Output {
         self.file.write_all(format!("{begin}{text}").as_bytes())?;
         self.is_torn = false;
 
-        match self.file.sync_data() {
-            // A pipe or a terminal cannot be synced.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
-            synced => synced,
-        }
+        sync_unless_stream(&self.file)
     }
 
     /// Opens the file anew if it was renamed or removed.

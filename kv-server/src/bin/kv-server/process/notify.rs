@@ -1,8 +1,8 @@
 //! Messages to systemd, for units with `Type=notify` (see sd_notify(3)).
 
-use std::ffi::OsStr;
-use std::io;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
+
+use super::platform::socket_address;
 
 /// Reports that the start is complete.
 pub(crate) fn ready() {
@@ -25,19 +25,9 @@ fn send(message: &str) {
     let sent = UnixDatagram::unbound().and_then(|socket| {
         // A supervisor that does not read must not block the node.
         socket.set_nonblocking(true)?;
-        socket.send_to_addr(message.as_bytes(), &address(&name)?)
+        socket.send_to_addr(message.as_bytes(), &socket_address(&name)?)
     });
     if let Err(error) = sent {
         tracing::warn!(%error, socket = %name.display(), "systemd was not told {message}");
     }
-}
-
-/// Returns the address of a socket: a path, or `@` and an abstract name.
-fn address(name: &OsStr) -> io::Result<SocketAddr> {
-    #[cfg(target_os = "linux")]
-    if let Some(name) = name.as_encoded_bytes().strip_prefix(b"@") {
-        use std::os::linux::net::SocketAddrExt;
-        return SocketAddr::from_abstract_name(name);
-    }
-    SocketAddr::from_pathname(name)
 }

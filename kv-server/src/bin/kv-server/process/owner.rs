@@ -2,7 +2,7 @@
 //!
 //! The process takes the owner's effective ids, so each file is the owner's from its creation on. Nothing has to be
 //! repaired at the end, which a failure, a signal or a power cut could prevent. The process can still read the files of
-//! root, such as snapshots and certificates.
+//! root, such as snapshots and certificates. That needs the capabilities of Linux, so other systems refuse such a folder.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -15,10 +15,9 @@ use kv_client::shell::quote;
 use raft_node::disk::real::OpenError;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
-use rustix::process::{
-    Gid, Uid, geteuid, getgid, getuid, parent_process_death_signal, set_parent_process_death_signal,
-};
-use rustix::thread::{CapabilitySet, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
+use rustix::process::{geteuid, getgid, getuid};
+
+use super::platform::{take_ids, write_only_as_owner};
 
 /// Acts as the owner of the data folder from now on, if this process is root's. For a folder that does not exist, that is
 /// the owner of the nearest one above it.
@@ -119,38 +118,6 @@ fn proof_of_owner(folder: &Path) -> Option<Metadata> {
 
 fn has_taken_ids() -> bool {
     getuid().is_root() && !geteuid().is_root()
-}
-
-fn write_only_as_owner() -> io::Result<()> {
-    let mut rights = capabilities(None)?;
-    // Without this capability, as in Docker, the right to read every file is part of the right to write it.
-    if rights.effective.contains(CapabilitySet::DAC_READ_SEARCH) {
-        rights.effective = CapabilitySet::DAC_READ_SEARCH;
-        set_capabilities(None, rights)?;
-    }
-    Ok(())
-}
-
-fn take_ids(owned: &Metadata) -> io::Result<()> {
-    let rights = capabilities(None)?;
-    // In a container without these, root is an ordinary user, and would lose the access to its own files.
-    if !rights.effective.contains(CapabilitySet::SETUID | CapabilitySet::SETGID | CapabilitySet::DAC_OVERRIDE)
-    {
-        return Ok(());
-    }
-    let death_signal = parent_process_death_signal()?;
-
-    let changed = set_thread_res_gid(None, Gid::from_raw(owned.gid()), None)
-        .and_then(|()| set_thread_res_uid(None, Uid::from_raw(owned.uid()), None));
-    match changed {
-        // The owner has no id in this user namespace.
-        Ok(()) | Err(Errno::INVAL) => {}
-        Err(error) => return Err(error.into()),
-    }
-
-    // The kernel clears both when the user changes.
-    set_capabilities(None, rights)?;
-    Ok(set_parent_process_death_signal(death_signal)?)
 }
 
 /// Returns whether `path` is a link of an ordinary user to anything but an existing file of that user.

@@ -1,7 +1,6 @@
 //! Reads a data folder without changing it. The writes that open a store go to a temporary folder.
 
 use std::fs::{self, File, Permissions};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{env, io, process, thread};
@@ -13,6 +12,7 @@ use rpc_core::runtime::Runtime;
 use tempfile::TempDir;
 
 use crate::process::exit::Exit;
+use crate::process::platform::path_until_removed;
 use crate::process::runtime;
 use crate::process::signals::Signals;
 
@@ -70,13 +70,6 @@ fn make_scratch(original: &Original, folder: &Path) -> io::Result<TempDir> {
             preferred.display()
         ))
     })
-}
-
-/// Returns a path of an open folder through which nothing can be created once the folder is removed; `None` without
-/// `/proc`. Under its own name, sled would create the folder again after a signal has removed it.
-fn path_until_removed(folder: &File) -> Option<PathBuf> {
-    let path = PathBuf::from(format!("/proc/self/fd/{}", folder.as_raw_fd()));
-    path.is_dir().then_some(path)
 }
 
 /// Has `scratch`, which holds data of clients, removed if a signal ends the process. A thread waits for the signal,
