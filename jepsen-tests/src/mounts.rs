@@ -9,6 +9,9 @@ use std::process::{Command, Stdio};
 
 /// Returns the requirement for such disks that this machine does not meet; `None` if it meets all.
 pub fn missing() -> Option<String> {
+    if !cfg!(all(target_os = "linux", not(kv_portable))) {
+        return Some("it needs Linux".to_owned());
+    }
     if !rustix::process::geteuid().is_root() {
         return Some("it needs root".to_owned());
     }

@@ -102,6 +102,31 @@ fn only_the_host_crate_knows_openraft_and_sled() {
     assert!(strangers.is_empty(), "openraft or sled outside raft-node:\n{strangers:?}");
 }
 
+/// The compiler finds a missing system call, but not a missing file.
+#[test]
+fn only_the_modules_platform_know_linux() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate lies in the workspace");
+    let exempt = ["platform", "platform.rs", "tests", "tests.rs", "jepsen-tests"];
+    let mut strangers = Vec::new();
+    for (path, text) in sources() {
+        let in_workspace = path.strip_prefix(root).expect("a file of the workspace");
+        if in_workspace.iter().any(|part| exempt.iter().any(|name| part == *name)) {
+            continue;
+        }
+        let product = text.lines().take_while(|line| *line != "mod tests {");
+        let code = product.filter(|line| !line.trim_start().starts_with("//"));
+        let mut previous = "";
+        for line in code {
+            let marks = ["target_os", "kv_portable", "\"/proc", "\"proc/", "\"/sys", "\"sys/"];
+            if previous != "#[cfg(test)]" && marks.iter().any(|mark| line.contains(mark)) {
+                strangers.push(format!("{}: {}", path.display(), line.trim()));
+            }
+            previous = line;
+        }
+    }
+    assert!(strangers.is_empty(), "Linux outside a module `platform`:\n{}", strangers.join("\n"));
+}
+
 #[test]
 fn nothing_above_the_drivers_uses_tokios_watch() {
     // Tokio wakes the receivers in random order.

@@ -3,7 +3,6 @@
 use std::fs;
 use std::path::Path;
 
-use jepsen_tests::mounts;
 use rpc_core::sim::sweep;
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -69,9 +68,10 @@ fn report_passes_only_the_checked_history(folder: &Path, history: &str) {
     assert!(page_of(&history.replace(&format!("{read}\n"), "")).contains("class=\"void\""));
 }
 
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 #[test]
 fn leaders_hand_over_disks_fill_up_and_lose_their_power() {
-    if let Some(what) = mounts::missing() {
+    if let Some(what) = jepsen_tests::mounts::missing() {
         assert!(
             std::env::var_os("CI").is_none(),
             "no disk of a node's own, and under CI there must be: {what}"

@@ -1,6 +1,5 @@
 //! Helpers of the tests in `run`.
 
-use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -24,11 +23,12 @@ pub(crate) fn run(arguments: &[&str]) -> (Option<i32>, String, String) {
 pub(crate) fn processes_in(folder: &Path) -> Vec<(i32, String)> {
     let folder = folder.canonicalize().expect("the folder is there");
     let folder = folder.to_str().expect("text");
-    let entries = fs::read_dir("/proc").expect("Linux").filter_map(Result::ok);
-    let processes = entries.filter_map(|entry| {
-        let pid = entry.file_name().to_str()?.parse().ok()?;
-        let line = fs::read(entry.path().join("cmdline")).ok()?;
-        Some((pid, String::from_utf8_lossy(&line).replace('\0', " ")))
+    let listed =
+        Command::new("ps").args(["-A", "-ww", "-o", "pid=", "-o", "command="]).output().expect("ps runs");
+    let listed = String::from_utf8_lossy(&listed.stdout);
+    let processes = listed.lines().map(|line| {
+        let (pid, command) = line.trim_start().split_once(' ').expect("two columns");
+        (pid.parse().expect("a process id"), command.to_owned())
     });
     processes.filter(|(_, line)| line.contains("--supervised") && line.contains(folder)).collect()
 }

@@ -113,6 +113,7 @@ async fn bench_reports_no_more_than_its_rate() {
     assert!(bench.json()["ops_per_s"].as_f64().unwrap() <= 1.0, "{bench:?}");
 }
 
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 #[tokio::test]
 async fn bench_that_is_interrupted_before_its_load_reports_no_impossible_usage() {
     let real = Real::start_with_history();
@@ -546,7 +547,7 @@ async fn a_write_that_ended_well_can_be_resolved_by_its_token_file() {
 }
 
 #[tokio::test]
-async fn a_known_outcome_wins_over_a_signal_and_a_full_stdout() {
+async fn a_known_outcome_wins_over_a_signal() {
     let real = Real::start();
     for _ in 0..8 {
         let mut command = real.command(&["put", "k", "v"]);
@@ -559,6 +560,12 @@ async fn a_known_outcome_wins_over_a_signal_and_a_full_stdout() {
         let ended = ended(child.wait_with_output().await.unwrap());
         assert_eq!((ended.code, &*ended.stderr), (Some(0), ""));
     }
+}
+
+#[cfg(all(target_os = "linux", not(kv_portable)))]
+#[tokio::test]
+async fn a_known_outcome_wins_over_a_full_stdout() {
+    let real = Real::start();
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let put = real.command(&["put", "k", "v"]).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
     ended(put.wait_with_output().await.unwrap()).says(0, "committed at revision");

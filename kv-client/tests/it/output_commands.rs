@@ -1,19 +1,20 @@
 //! Output of the command to terminals, and to readers that end.
 
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
 use kv_client::api::KvError;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
-use crate::support::command::{NO_SETTINGS, Real, ended, split_silence};
+use crate::support::command::Real;
 use crate::support::played::Manner;
 
-/// Runs a command on a terminal of its own, and returns what the terminal receives.
+/// Runs a command on a terminal of its own, and returns what the terminal receives. It needs the `script` of util-linux.
+#[cfg(target_os = "linux")]
 async fn on_terminal(real: &Real, arguments: &str) -> String {
+    use crate::support::command::{NO_SETTINGS, ended, split_silence};
+
     let command = format!("{} {arguments}", env!("CARGO_BIN_EXE_kv-client"));
-    let mut script = Command::new("script");
+    let mut script = tokio::process::Command::new("script");
     // `script` starts the user's shell otherwise, and the lines here are for any POSIX shell.
     script.env("SHELL", "/bin/sh").env("KV_ENDPOINTS", &real.endpoint).envs(NO_SETTINGS);
     script.args(["-qec", &command, "/dev/null"]);
@@ -22,8 +23,12 @@ async fn on_terminal(real: &Real, arguments: &str) -> String {
     text
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn keys_and_values_do_not_control_a_terminal() {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt as _;
+
     let real = Real::start_with_history();
     let (key, value) = ("k\x1b]0;title\x07", "\x1b[31mred\nsecond\tline\u{9b}2J");
     let lease = real.run(&["lease", "grant", "1m"]).await.text().trim().to_owned();
@@ -98,6 +103,7 @@ async fn a_command_that_waits_ends_with_its_reader() {
     assert_eq!(code_without_reader(&real, wait).await, Some(141));
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn at_a_terminal_an_unknown_option_does_not_replace_a_value() {
     let real = Real::start();

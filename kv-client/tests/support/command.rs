@@ -102,9 +102,10 @@ impl Real {
 }
 
 pub(crate) fn command(endpoint: &str, arguments: &[&str]) -> Command {
-    // The tests may run under `nohup`, whose children ignore SIGHUP.
+    // The tests may run under `nohup`, whose children ignore SIGHUP. Only GNU's `env` can undo that.
     let mut command = Command::new("/usr/bin/env");
-    command.args(["--default-signal=HUP", env!("CARGO_BIN_EXE_kv-client")]).args(arguments);
+    command.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
+    command.arg(env!("CARGO_BIN_EXE_kv-client")).args(arguments);
     command.env_clear().env("KV_ENDPOINTS", endpoint).kill_on_drop(true).stdin(Stdio::null());
     command.envs(NO_SETTINGS);
     command

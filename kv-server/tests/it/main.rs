@@ -50,6 +50,7 @@ mod simulation;
 mod size;
 mod space;
 mod state;
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 mod strace;
 mod subscriptions;
 #[path = "../support/mod.rs"]

@@ -41,10 +41,13 @@ async fn the_manual_has_the_metrics_of_a_node() {
     let (head, text) = answer.split_once("\r\n\r\n").unwrap();
     assert!(head.contains("application/openmetrics-text") && text.ends_with("\n# EOF\n"), "{answer}");
 
-    let page = expect_file!["../../../docs/reference/metrics.md"];
-    let written = page.data();
-    let (written, _) = written.split_once(GENERATED).unwrap();
-    page.assert_eq(&[written, GENERATED, &tables(text)].concat());
+    // The page includes the usage of the process, which only Linux reports.
+    if cfg!(all(target_os = "linux", not(kv_portable))) {
+        let page = expect_file!["../../../docs/reference/metrics.md"];
+        let written = page.data();
+        let (written, _) = written.split_once(GENERATED).unwrap();
+        page.assert_eq(&[written, GENERATED, &tables(text)].concat());
+    }
 
     let samples = samples(text);
     let committed = r#"kv_requests_total{method="write",code="committed",outcome="committed"}"#;

@@ -22,6 +22,7 @@ async fn sigterm_stops_a_node_and_its_restart_keeps_the_data() {
 }
 
 /// sled and openraft can each fill over 20 MB with tables that are never used, depending on their features.
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 #[tokio::test]
 async fn an_idle_node_needs_little_memory() {
     let client = Client::start();
@@ -63,15 +64,23 @@ async fn kill_9_loses_nothing_that_was_answered() {
     }
 }
 
+/// Returns a file to which no write succeeds: a full disk on Linux, and elsewhere one that is open only for reading.
+fn unwritable() -> std::fs::File {
+    if cfg!(all(target_os = "linux", not(kv_portable))) {
+        std::fs::File::options().write(true).open("/dev/full").unwrap()
+    } else {
+        std::fs::File::open("/dev/null").unwrap()
+    }
+}
+
 /// One of the logs is a pipe that is never read. 64 KiB fill it, and a node with trace logs writes more than
 /// that before it serves.
 #[tokio::test]
 async fn a_node_serves_and_stops_in_order_although_its_log_cannot_be_written() {
     let client = Client::start();
-    let full_disk = std::fs::File::options().write(true).open("/dev/full").unwrap();
     let (_, closed_pipe) = std::io::pipe().unwrap();
     let (unread, stuck_pipe) = std::io::pipe().unwrap();
-    let logs = [Stdio::from(full_disk), closed_pipe.into(), stuck_pipe.into()];
+    let logs = [Stdio::from(unwritable()), closed_pipe.into(), stuck_pipe.into()];
     for (log, name) in logs.into_iter().zip(["a full disk", "a closed pipe", "a reader that does not read"]) {
         eprintln!("{name}");
         let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
@@ -87,8 +96,7 @@ async fn a_node_serves_and_stops_in_order_although_its_log_cannot_be_written() {
 #[tokio::test]
 async fn the_exit_code_stays_when_the_reason_cannot_be_printed() {
     let client = Client::start();
-    let full_disk = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    let mut node = kv_server(&["run", "--id", "x"]).stderr(full_disk).spawn().unwrap();
+    let mut node = kv_server(&["run", "--id", "x"]).stderr(unwritable()).spawn().unwrap();
     assert_eq!(client.ended(&mut node).await.code(), Some(2));
 }
 

@@ -3,9 +3,8 @@
 use std::process::Stdio;
 
 use rpc_core::security::SharedKey;
-use tokio::process::Command;
 
-use crate::support::process::{Client, address, bytes, free_ports, kv_server, lines, run, single, wrapped};
+use crate::support::process::{Client, address, bytes, free_ports, kv_server, lines, run, single};
 
 #[tokio::test]
 async fn a_node_with_a_key_serves_who_has_it_and_is_silent_to_others() {
@@ -31,13 +30,15 @@ async fn a_node_with_a_key_serves_who_has_it_and_is_silent_to_others() {
 
 /// Shell script that mounts a file system on the folder `$0`, leaves 40 MiB of it free, and runs its other
 /// arguments.
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 const ON_A_FULL_DISK: &str =
     r#"mount -t tmpfs -o size=160m none "$0" && fallocate -l 120m "$0/filler" && exec "$@""#;
 
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 #[tokio::test]
 async fn a_start_waits_until_there_is_space_and_goes_on_by_itself() {
     let unshare = |arguments: &[&str]| {
-        let mut command = Command::new("unshare");
+        let mut command = tokio::process::Command::new("unshare");
         command.args(["--mount", "--map-root-user"]).args(arguments).kill_on_drop(true);
         command
     };
@@ -52,7 +53,7 @@ async fn a_start_waits_until_there_is_space_and_goes_on_by_itself() {
     let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
     let mut disk = unshare(&["sh", "-c", ON_A_FULL_DISK]);
     disk.arg(folder.path());
-    let mut command = wrapped(disk, &single(port, &folder.path().join("data")));
+    let mut command = crate::support::process::wrapped(disk, &single(port, &folder.path().join("data")));
     command.env("KV_LOG", "error").stdout(Stdio::null()).stderr(Stdio::piped());
     let mut node = command.spawn().unwrap();
     let mut said = lines(node.stderr.take());

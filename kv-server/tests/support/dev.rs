@@ -31,9 +31,9 @@ impl Dev {
         if let Some(data) = data {
             command.arg("--data").arg(data);
         }
-        // The tests may run under `nohup`, whose children ignore SIGHUP.
+        // The tests may run under `nohup`, whose children ignore SIGHUP. Only GNU's `env` can undo that.
         let mut terminal = Command::new("env");
-        terminal.arg("--default-signal=HUP");
+        terminal.args(cfg!(target_os = "linux").then_some("--default-signal=HUP"));
         let mut child = wrapped(terminal, &command).stdout(Stdio::piped()).spawn().unwrap();
         let mut output = lines(child.stdout.take());
         let mut nodes = Vec::new();

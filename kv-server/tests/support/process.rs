@@ -118,8 +118,9 @@ pub(crate) fn signal(name: &str, pid: u32) {
 
 /// Returns whether a process exists and is not a zombie.
 pub(crate) fn is_alive(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
-    stat.is_ok_and(|stat| !stat.rsplit(')').next().unwrap_or("").trim_start().starts_with('Z'))
+    let listed =
+        std::process::Command::new("ps").args(["-o", "stat=", "-p", &pid.to_string()]).output().unwrap();
+    listed.stdout.trim_ascii().first().is_some_and(|state| *state != b'Z')
 }
 
 /// Client for the nodes.

@@ -118,6 +118,7 @@ const CHANGED: u8 = b'1';
 const EAGER: &str = "lazy_itable_init=0,lazy_journal_init=0";
 
 #[cfg(test)]
+#[cfg(all(target_os = "linux", not(kv_portable)))]
 mod tests {
     use std::process::Command;
 
