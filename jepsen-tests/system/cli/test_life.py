@@ -7,9 +7,9 @@ import pytest
 from rig import Cluster, Process, Rig, eventually, flags
 
 
-def restore(cluster: Cluster, node: int, file: str) -> None:
+def restore(cluster: Cluster, node: int, file: str) -> str:
     identity = flags({name: cluster.settings(node)[name] for name in ("id", "members", "data")})
-    cluster.rig.run(cluster.rig.kv_server, "restore", file, *identity)
+    return cluster.rig.run(cluster.rig.kv_server, "restore", file, *identity).output
 
 
 def type_advice(rig: Rig, process: Process, words: str) -> None:
@@ -58,7 +58,7 @@ def test_members_restored_from_one_snapshot_become_one_cluster(rig: Rig, cluster
     cluster.kv("snapshot", "save", "backup")
     cluster.wipe()
     for node in cluster.ids:
-        restore(cluster, node, "backup")
+        assert "kv-client" not in restore(cluster, node, "backup"), "no command is needed"
 
     cluster.start(3)
     cluster.processes[3].wait_for_output("not served yet: node 1 at .* does not answer")
@@ -68,6 +68,19 @@ def test_members_restored_from_one_snapshot_become_one_cluster(rig: Rig, cluster
 
     cluster.stop(3)
     rig.run(rig.kv_server, "inspect", cluster.data(3), says="restored from revision 2 of cluster")
+
+
+@pytest.mark.gate
+def test_members_that_start_empty_beside_a_restored_one_log_their_command(rig: Rig, cluster: Cluster) -> None:
+    cluster.kv("put", "key", "saved")
+    cluster.kv("snapshot", "save", "backup")
+    cluster.wipe()
+    assert "logs the command" in restore(cluster, 2, "backup")
+
+    cluster.start()
+    for node in (1, 3):
+        type_advice(rig, cluster.processes[node], "member add")
+    is_one_cluster(cluster, "saved")
 
 
 def test_another_state_is_refused_by_name(rig: Rig, cluster: Cluster) -> None:

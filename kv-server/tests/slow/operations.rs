@@ -78,7 +78,7 @@ async fn a_saved_snapshot_becomes_a_new_cluster_of_three() {
         command
     };
     let told = printed(&client, restore(folder.path())).await;
-    assert!(told.contains("first member of the new cluster") && told.contains("member add"), "{told}");
+    assert!(told.contains("first member of the new cluster") && !told.contains("member add"), "{told}");
     client.refused(restore(folder.path()), 1, &["nothing is overwritten"]).await;
 
     let mut nodes = three(port, folder.path());

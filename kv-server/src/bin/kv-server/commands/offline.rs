@@ -203,7 +203,8 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
         folder.finish_restore().map_err(|error| data_folder::failed(&data, error))?;
         Ok(founded)
     })?;
-    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
+    let next_steps = report::after_restore(&others);
+    report::founded(&data, &NewCluster { founded, notes, next_steps }, output)
 }
 
 /// Creates the data folder of the first member of a new cluster from that of a member of a lost cluster.
@@ -248,7 +249,8 @@ pub(crate) fn recover(args: RecoverArgs) -> Result<(), Exit> {
     // The recovery is complete, even if this look fails.
     let old = look(&from).ok();
     notes.extend(old.and_then(|old| report::other_members(&old, &founder.address, &others)));
-    report::founded(&data, &NewCluster { founded, founder, others, key_file, notes }, output)
+    let next_steps = report::after_recovery(&founder, &others, key_file.as_deref());
+    report::founded(&data, &NewCluster { founded, notes, next_steps }, output)
 }
 
 /// Prints where the log of a damaged folder ends, so that an operator can choose among several.

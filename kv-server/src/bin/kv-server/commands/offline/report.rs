@@ -1,7 +1,7 @@
 //! Output of the offline commands: text for people, JSON for scripts (docs/reference/kv-server.md).
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use kv_client::shell;
 use raft_node::disk::real;
@@ -23,15 +23,13 @@ pub(super) enum Format {
     Json,
 }
 
-/// Result of `restore` or `recover`, with the settings that its advice needs.
+/// Result of `restore` or `recover`.
 pub(super) struct NewCluster {
     pub(super) founded: Founded,
-    pub(super) founder: Founder,
-    /// Addresses of the other members.
-    pub(super) others: Vec<String>,
-    pub(super) key_file: Option<PathBuf>,
     /// Sentences about what was not carried over.
     pub(super) notes: Vec<String>,
+    /// Lines that tell the operator how to start it.
+    pub(super) next_steps: String,
 }
 
 #[derive(Serialize)]
@@ -275,8 +273,33 @@ pub(super) fn note_lines(notes: &[String]) -> String {
     notes.iter().map(|note| format!("Note: {note}\n")).collect()
 }
 
+/// Returns the steps after the restore of one member. Most operators restore all, and then have nothing to add.
+pub(super) fn after_restore(others: &[String]) -> String {
+    if others.is_empty() {
+        return String::new();
+    }
+    "When all members are restored from this snapshot, start them as usual. They become one cluster.\n\
+     A member that you start empty instead logs the command that adds it.\n"
+        .to_owned()
+}
+
+/// Returns the steps after a recovery, which leaves the other members empty.
+pub(super) fn after_recovery(founder: &Founder, others: &[String], key_file: Option<&Path>) -> String {
+    if others.is_empty() {
+        return String::new();
+    }
+    let key = if key_file.is_none() { " (with --key-file if the cluster uses a key)" } else { "" };
+    let mut text =
+        format!("Start all members as usual, the others without their old data. Then add those{key}:\n");
+    let client = shell::command_line("kv-client", &founder.address, key_file);
+    for other in others {
+        text.push_str(&format!("  {client} member add {}\n", shell::quote(other)));
+    }
+    text
+}
+
 pub(super) fn founded(data: &Path, new: &NewCluster, format: Format) -> Result<(), Exit> {
-    let NewCluster { founded, founder, others, key_file, notes } = new;
+    let NewCluster { founded, notes, next_steps } = new;
     let Founded { cluster, index, revision, rows } = *founded;
     match format {
         Format::Json => print_json(&FoundedObject {
@@ -295,18 +318,7 @@ pub(super) fn founded(data: &Path, new: &NewCluster, format: Format) -> Result<(
                 count(rows, "row"),
             );
             text.push_str(&note_lines(notes));
-            if !others.is_empty() {
-                let key =
-                    if key_file.is_none() { " (with --key-file if the cluster uses a key)" } else { "" };
-                text.push_str(&format!(
-                    "Start all members as usual. Those that were restored from the same state become one cluster, with the \
-                     id of one of them.\nAdd those with empty folders{key}:\n"
-                ));
-            }
-            let client = shell::command_line("kv-client", &founder.address, key_file.as_deref());
-            for other in others {
-                text.push_str(&format!("  {client} member add {}\n", shell::quote(other)));
-            }
+            text.push_str(next_steps);
             print(&text)
         }
     }
