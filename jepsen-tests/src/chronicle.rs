@@ -1,6 +1,7 @@
 //! Course of a run, for people: the state of each node over time, and the effect of each fault on writes. No verdict
 //! depends on it. Times are nanoseconds on the clock of the history.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,11 @@ pub(crate) struct Impact {
     pub(crate) to: u64,
     /// Worst case until writes resumed, including the faults that overlap this one.
     pub(crate) majority: Majority,
+    /// Directed links that were cut when that case began; `None` in the summaries of earlier versions.
+    pub(crate) cut: Option<BTreeSet<(u64, u64)>>,
+    /// Other faults that were active then.
+    #[serde(default)]
+    pub(crate) beside: Vec<String>,
     /// Time without a commit; `None` if the load ended first.
     pub(crate) resumed_after: Option<u64>,
 }
@@ -97,15 +103,18 @@ impl Chronicle {
             let until = resumed.as_ref().map_or(end, |resumed| resumed.at);
             let changes =
                 faults.iter().map(|other| other.began).filter(|began| (from..=until).contains(began));
+            let situations = changes.map(|time| Situation::at(time, faults, &nodes));
+            let worst = situations.min_by_key(|situation| Reverse(situation.majority()));
+            let active = worst.iter().flat_map(|worst| &worst.active);
+            let others = active.filter(|other| !std::ptr::eq(**other, fault));
             impacts.push(Impact {
                 fault: fault.fault.to_string(),
                 leader: fault.leader,
                 from,
                 to,
-                majority: changes
-                    .map(|time| Situation::at(time, faults, &nodes).majority())
-                    .max()
-                    .unwrap_or(Majority::Left),
+                majority: worst.as_ref().map_or(Majority::Left, Situation::majority),
+                beside: others.map(|other| other.fault.to_string()).collect(),
+                cut: worst.map(|worst| worst.cut),
                 resumed_after: resumed.map(|resumed| resumed.pause),
             });
         }
@@ -311,6 +320,18 @@ mod tests {
         let spans = fault_spans(2, &faults, &[1, 2, 3], 300);
         let lane: Vec<_> = spans.iter().map(|span| (span.label.as_str(), span.from, span.to)).collect();
         assert_eq!(lane, [("cut from 1", 0, 50), ("killed", 50, 150)]);
+    }
+
+    #[test]
+    fn a_lost_majority_comes_with_the_links_and_the_faults_that_explain_it() {
+        let faults =
+            [applied(Fault::IsolateLeader, 0), applied(Fault::Partition(vec![vec![1, 3], vec![2]]), 50)];
+        let chronicle = Chronicle::new(vec![1, 2, 3], Vec::new(), &faults, &History::default(), 300);
+        for (impact, other) in chronicle.faults.iter().zip(["partition [1, 3]|[2]", "isolate the leader"]) {
+            assert_eq!(impact.majority, Majority::Lost);
+            assert_eq!(impact.cut, Some([(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)].into()));
+            assert_eq!(impact.beside, [other]);
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::axis::Axis;
 use super::nodes;
-use super::svg::Drawing;
+use super::svg::{Drawing, text_width};
 use crate::chronicle::Chronicle;
 use crate::history::{Completion, History, Nemesis, Operation};
 
@@ -31,8 +31,11 @@ pub(super) fn overview(history: &History, chronicle: &Chronicle, size: Size) -> 
     let end = history.operations.iter().map(|operation| operation.ret.max(operation.call)).max();
     let faults_end = history.nemeses.iter().filter_map(|nemesis| nemesis.ret).max();
     let to = end.max(faults_end).unwrap_or(1).max(1);
-    let axis = Axis { from: 0, to, left: LEFT, width: size.width - LEFT - RIGHT };
     let kinds = kinds(history);
+    // The names of the lanes are left of the axis, where no bar covers them.
+    let names = kinds.iter().cloned().chain(chronicle.nodes.iter().map(|node| format!("node {node}")));
+    let left = names.map(|name| text_width(&name) + 8.0).fold(LEFT, f64::max);
+    let axis = Axis { from: 0, to, left, width: size.width - left - RIGHT };
     let bands = 20.0 + kinds.len() as f64 * LANE;
     let top = bands + nodes::height(chronicle) + 30.0;
     let rate_top = top + LATENCY_HEIGHT + GAP;
@@ -49,7 +52,7 @@ pub(super) fn overview(history: &History, chronicle: &Chronicle, size: Size) -> 
             let (from, until) = (axis.x(nemesis.call), axis.x(nemesis.ret.unwrap_or(to)));
             drawing.rect("band", (from, y), (until - from, LANE - 4.0), &title(nemesis));
         }
-        label(&mut drawing, &axis, history, kind, y + LANE - 6.0);
+        drawing.text("start", (2.0, y + LANE - 6.0), kind);
     }
     nodes::draw(&mut drawing, &axis, chronicle, bands + 4.0);
     drawing.text("start", (2.0, top - 10.0), "latency, or time until an unknown write was resolved");
@@ -77,19 +80,6 @@ fn title(nemesis: &Nemesis) -> String {
     let end = nemesis.ret.map_or_else(|| "the end".to_owned(), |ret| format!("{:.2} s", seconds(ret)));
     let what = nemesis.value.as_deref().unwrap_or(&nemesis.f);
     format!("{what}, {:.2} s to {end}", seconds(nemesis.call))
-}
-
-/// Draws the name of a kind where its lane has space: after its last band or before its first.
-fn label(drawing: &mut Drawing, axis: &Axis, history: &History, kind: &str, y: f64) {
-    let bands = || history.nemeses.iter().filter(|nemesis| nemesis.f == kind);
-    let Some(first) = bands().map(|nemesis| nemesis.call).min() else { return };
-    let last = bands().map(|nemesis| nemesis.ret.unwrap_or(axis.to)).max().unwrap_or(axis.to);
-    let length = kind.len() as f64 * 7.0;
-    if axis.x(last) + length < axis.left + axis.width {
-        drawing.text("start", (axis.x(last) + 4.0, y), kind);
-    } else {
-        drawing.text("end", (axis.x(first) - 4.0, y), kind);
-    }
 }
 
 /// Returns the CSS class of an operation.

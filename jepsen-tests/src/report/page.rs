@@ -1,5 +1,6 @@
 //! Structure and style of the page, for light and dark mode, desktop and phone.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::Facts;
@@ -95,7 +96,7 @@ fn impacts(body: &mut String, chronicle: &Chronicle) {
     }
     body.push_str(
         "<section>\n<h2>Each fault</h2>\n<div class=\"scroll\">\n<table class=\"impacts\">\n<tr><th>at</th><th>fault</th>\
-         <th>lasted</th><th>leader before</th><th>majority left</th><th>writes resumed after</th></tr>\n",
+         <th>lasted</th><th>leader before</th><th>links cut</th><th>majority left</th><th>writes resumed after</th></tr>\n",
     );
     for impact in &chronicle.faults {
         let majority = match impact.majority {
@@ -103,20 +104,37 @@ fn impacts(body: &mut String, chronicle: &Chronicle) {
             Majority::Uncertain => "uncertain",
             Majority::Lost => "<b>no</b>",
         };
+        let beside: String =
+            impact.beside.iter().map(|it| format!("<small>overlaps: {}</small>", escape(it))).collect();
         let _ = writeln!(
             body,
-            "<tr><td>{}</td><td>{}</td><td>{}</td><td>{}</td><td>{majority}</td><td>{}</td></tr>",
+            "<tr><td>{}</td><td>{}{beside}</td><td>{}</td><td>{}</td><td class=\"cuts\">{}</td><td>{majority}</td><td>{}</td></tr>",
             seconds(impact.from),
             escape(&impact.fault),
             seconds(impact.to.saturating_sub(impact.from)),
             impact.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}")),
+            impact.cut.as_ref().map(links).unwrap_or_default(),
             impact.resumed_after.map_or_else(|| "not before the load ended".to_owned(), seconds),
         );
     }
     body.push_str(
         "</table>\n</div>\n<p>The times are those that the clients saw, including their waits for a node that is cut off. \
-         Faults that overlap count together.</p>\n</section>\n",
+         Faults that overlap count together: the links and the majority are those of the worst moment until writes resumed. \
+         1↔2 is cut in both directions, and 1→2 in one.</p>\n</section>\n",
     );
+}
+
+/// Lists directed links. Those that are there in both directions are named once.
+fn links(cut: &BTreeSet<(u64, u64)>) -> String {
+    let mut links = Vec::new();
+    for &(from, to) in cut {
+        if !cut.contains(&(to, from)) {
+            links.push(format!("{from}→{to}"));
+        } else if from < to {
+            links.push(format!("{from}↔{to}"));
+        }
+    }
+    if links.is_empty() { "-".to_owned() } else { links.join(", ") }
 }
 
 /// Adds the operations around the violation.
@@ -193,7 +211,8 @@ fn setup(body: &mut String, facts: &Facts) {
 
 const NODES_LEGEND: &str = "<p class=\"legend\"><span class=\"state leader\">leader</span> \
 <span class=\"state cut\">cut off from the majority</span> <span class=\"state links\">cut off from a minority</span> \
-<span class=\"state down\">down</span> <span class=\"state impaired\">disk or membership fault</span></p>\n";
+<span class=\"state down\">down</span> <span class=\"state impaired\">disk or membership fault</span> \
+× 2,3: no link to nodes 2 and 3</p>\n";
 
 const LEGEND: &str = "<p class=\"legend\"><span class=\"ok\">answered</span> <span class=\"fail\">no effect</span> \
 <span class=\"info\">unknown</span> <span class=\"band\">fault</span></p>\n";
@@ -234,8 +253,10 @@ circle.fail, .bar.fail { fill: var(--fail); } circle.info, .bar.info { fill: var
 .leader { --tint: var(--good) 50%; } .cut { --tint: var(--band) 50%; } .links { --tint: var(--band) 14%; }\n\
 .down { --tint: var(--ink) 38%; } .impaired { --tint: var(--info) 50%; } .lane { fill: var(--edge); opacity: .35; }\n\
 .state { --fill: color-mix(in srgb, var(--tint), var(--ground)); fill: var(--fill); }\n\
+rect.state { stroke: var(--ground); stroke-width: .5; }\n\
 .legend .state::before { background: var(--fill); border-radius: 2px; }\n\
-.impacts td { white-space: nowrap; }\n\
+.impacts td { white-space: nowrap; } .impacts td.cuts { white-space: normal; min-width: 9em; overflow-wrap: normal; }\n\
+.impacts small { display: block; color: var(--soft); font-size: inherit; }\n\
 pre { background: var(--panel); border: 1px solid var(--edge); border-radius: 6px; padding: 10px; margin: 8px 0;\n\
   white-space: pre-wrap; overflow-wrap: anywhere; font-size: .85rem; }\n\
 table { border-collapse: collapse; font-size: .9rem; } .scroll { overflow-x: auto; }\n\

@@ -17,6 +17,11 @@ pub(super) fn escape(text: &str) -> String {
     escaped
 }
 
+/// Estimates the width of a label in a drawing.
+pub(super) fn text_width(text: &str) -> f64 {
+    text.chars().count() as f64 * 6.2
+}
+
 /// Drawing of a given size in units. It scales to the available width.
 pub(super) struct Drawing {
     body: String,
