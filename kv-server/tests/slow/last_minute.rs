@@ -14,7 +14,7 @@ use crate::support::last_minute::{SLOW_SYNC, load};
 /// Writes for a few seconds, and checks the member and cause that are named then.
 async fn assert_blamed(cluster: &Cluster, expected: Option<(u64, Cause)>) {
     cluster.longest_outage(Duration::from_secs(5)).await;
-    let report = load(cluster, 1).await.slow();
+    let report = load(cluster, 1).await.slow(&kv_client::api::Roster::default());
     assert_eq!(report.members.len(), 3, "{report:#?}");
     assert_eq!(report.verdict.member.zip(report.verdict.cause), expected, "{report:#?}");
 }
@@ -35,7 +35,7 @@ fn a_healthy_cluster_has_no_culprit_and_a_silent_member_is_named() {
 
         let lost = others(leader)[0];
         cluster.crash(lost);
-        let report = load(&cluster, leader).await.slow();
+        let report = load(&cluster, leader).await.slow(&kv_client::api::Roster::default());
         assert_eq!((report.missing.len(), report.verdict.cause), (1, None));
         assert!(report.verdict.message.contains(&address(lost).to_string()), "{report:#?}");
     });

@@ -9,8 +9,8 @@ use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
 
 pub use self::verdict::{Cause, Diagnosis};
-use crate::api::{ClientLoad, KvError, LoadCounts, MemberLoad, MemberTimes, PrefixLoad};
-use crate::console::survey::Description;
+use crate::api::{ClientLoad, KvError, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, Roster};
+use crate::console::survey::{Description, names};
 
 /// Maximum number of clients, and of prefixes, in a report.
 const ROWS_MAX: usize = 20;
@@ -51,6 +51,8 @@ pub struct TopReport {
 pub struct SlowReport {
     /// Members in the order of their ids.
     pub members: Vec<MemberTimes>,
+    /// Names of those members, by the ids of their nodes. Empty if the names say no more than the ids.
+    pub names: BTreeMap<u64, String>,
     /// Members whose times are unknown.
     pub missing: Vec<Missing>,
     /// Conclusion.
@@ -86,23 +88,24 @@ impl ClusterLoad {
     }
 
     /// Compares the times of all members.
-    pub fn slow(&self) -> SlowReport {
+    pub fn slow(&self, roster: &Roster) -> SlowReport {
         let mut members: Vec<_> = self.members.iter().map(|member| member.times.clone()).collect();
         members.sort_by_key(|member| member.id);
-        let missing: Vec<_> = self.missing.iter().map(|it| it.address.as_str()).collect();
-        let verdict = verdict::diagnose(&members, &missing);
-        SlowReport { members, missing: self.missing.clone(), verdict }
+        let missing: Vec<_> = self.missing.iter().map(|it| names::address(roster, &it.address)).collect();
+        let verdict = verdict::diagnose(&members, &missing, roster);
+        let names = members.iter().filter_map(|it| Some((it.id, names::name(roster, it.id)?))).collect();
+        SlowReport { members, names, missing: self.missing.clone(), verdict }
     }
 }
 
 impl SlowReport {
     /// Corrects the report by the description of the cluster. The times say nothing about requests that find no quorum.
     #[must_use]
-    pub fn beside(mut self, cluster: &Description) -> Self {
+    pub fn beside(mut self, cluster: &Description, roster: &Roster) -> Self {
         for member in &mut self.members {
             member.leader = cluster.leader == Some(member.id);
         }
-        let problems = cluster.problems(&|id| format!("node {id}"));
+        let problems = cluster.problems(&|id| names::node(roster, id));
         if !problems.is_empty() {
             self.verdict.message =
                 format!("The cluster is impaired: {}. {}", problems.join("; "), self.verdict.message);

@@ -2,10 +2,11 @@
 //! asks no node, so the simulation can compare the same verdict with the truth.
 
 mod description;
+pub mod names;
 
 use serde::Serialize;
 
-pub use self::description::{Description, Election, Link, NotReady};
+pub use self::description::{Description, Effect, Election, Injected, Link, NotReady};
 use self::description::{is_unreached, why_not_ready};
 use crate::api::{Learner, Member, Role, Roster, RosterMember, Status, Unreachable};
 use crate::console::terminal;

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use self::active::{ActiveFault, Answers};
 use super::member::{self, named::Named};
+use super::status::roster;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::common::{names, nodes};
@@ -130,7 +131,7 @@ impl Fault {
         };
         let ids = newest.members.iter().map(|member| member.id).collect();
         let members = Members { context, ids, leader: Survey::new(statuses.clone()).describe().leader };
-        let roster = names::look_up(context).await;
+        let roster = roster::ask(context, &asked, timeout).await;
 
         let heal = matches!(self.verb, Verb::Heal);
         let plan = members.plan(self.verb).await?;

@@ -7,14 +7,16 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount};
-use kv_client::api::{KvExtensionsClient, LoadCounts, Timing};
+use kv_client::api::{KvExtensionsClient, LoadCounts, Roster, Timing};
 use kv_client::load::{ClusterLoad, Missing, SlowReport, TopReport};
 use kv_client::survey::{Description, Survey};
 use kv_client::{Refusal, terminal};
 use rpc_core::rpc::CallError;
 
+use super::status::attendance::Attendance;
+use super::status::roster;
 use crate::cli::common::context::Context;
-use crate::cli::common::nodes;
+use crate::cli::common::{names, nodes};
 use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
 
@@ -34,9 +36,9 @@ pub(crate) struct Slow {}
 
 impl Top {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let printed = ask(context).await.and_then(|(load, _)| match context.format {
+        let printed = ask(context).await.and_then(|Answers { load, roster, .. }| match context.format {
             Format::Json => print_json(&load.top()),
-            Format::Simple => print_line(&top_text(&load.top())),
+            Format::Simple => print_line(&top_text(&load.top(), &roster)),
         });
         printed.err().unwrap_or(Exit::Done)
     }
@@ -44,21 +46,33 @@ impl Top {
 
 impl Slow {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let printed = ask(context).await.and_then(|(load, cluster)| match context.format {
-            Format::Json => print_json(&load.slow().beside(&cluster)),
-            Format::Simple => print_line(&slow_text(&load.slow().beside(&cluster))),
+        let printed = ask(context).await.and_then(|Answers { load, cluster, roster }| {
+            let report = load.slow(&roster).beside(&cluster, &roster);
+            match context.format {
+                Format::Json => print_json(&report),
+                Format::Simple => print_line(&slow_text(&report, &roster)),
+            }
         });
         printed.err().unwrap_or(Exit::Done)
     }
 }
 
+struct Answers {
+    load: ClusterLoad,
+    cluster: Description,
+    roster: Roster,
+}
+
 /// Asks all members for their last minute. Fails if none gives it.
-async fn ask(context: &Context) -> Result<(ClusterLoad, Description), Exit> {
+async fn ask(context: &Context) -> Result<Answers, Exit> {
     let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
     let found = nodes::find(context, timeout).await;
     if found.iter().all(|node| node.answer.is_err()) {
         return Err(context.fail(Exit::NotApplied, "unreachable", context.silence()));
     }
+
+    let roster = roster::ask(context, &found, timeout).await;
+    let found: Vec<_> = Attendance::new(&found, &roster).nodes().collect();
 
     let deadline = context.runtime.now() + timeout;
     let mut calls = Vec::new();
@@ -86,18 +100,19 @@ async fn ask(context: &Context) -> Result<(ClusterLoad, Description), Exit> {
         }
     }
     if !load.members.is_empty() {
-        return Ok((load, Survey::new(found.iter().filter_map(|node| node.answer.as_ref().ok())).describe()));
+        let cluster = Survey::new(found.iter().filter_map(|node| node.answer.as_ref().ok())).describe();
+        return Ok(Answers { load, cluster, roster });
     }
     Err(match refusal {
         Some(refusal) => context.refused("cannot read the load", &refusal),
         None => {
-            let reasons: Vec<_> = load.missing.iter().map(missing_line).collect();
+            let reasons: Vec<_> = load.missing.iter().map(|missing| missing_line(missing, &roster)).collect();
             context.fail(Exit::NotApplied, "unsupported", reasons.join("; "))
         }
     })
 }
 
-fn top_text(report: &TopReport) -> String {
+fn top_text(report: &TopReport, roster: &Roster) -> String {
     let mut clients = table(&[
         "client",
         "requests",
@@ -125,7 +140,7 @@ fn top_text(report: &TopReport) -> String {
     }
 
     let mut parts = vec![clients.trim_fmt(), prefixes.trim_fmt()];
-    parts.extend(report.missing.iter().map(missing_line));
+    parts.extend(report.missing.iter().map(|missing| missing_line(missing, roster)));
     parts.join("\n\n")
 }
 
@@ -139,13 +154,15 @@ fn counts_row(name: &str, counts: &LoadCounts) -> Vec<String> {
     ]
 }
 
-fn slow_text(report: &SlowReport) -> String {
+fn slow_text(report: &SlowReport, roster: &Roster) -> String {
+    let first = if report.names.is_empty() { "node" } else { "member" };
     let mut members =
-        table(&["node", "read", "write", "admission", "forward", "sync", "round trip", "apply", "processor"]);
+        table(&[first, "read", "write", "admission", "forward", "sync", "round trip", "apply", "processor"]);
     for member in &report.members {
         let trip = report.members.iter().flat_map(|it| &it.round_trips).find(|trip| trip.to == member.id);
+        let name = report.names.get(&member.id).cloned().unwrap_or_else(|| member.id.to_string());
         members.add_row([
-            format!("{}{}", member.id, if member.leader { " leader" } else { "" }),
+            format!("{name}{}", if member.leader { " leader" } else { "" }),
             timing_cell(member.read),
             timing_cell(member.write),
             timing_cell(member.admission),
@@ -159,7 +176,7 @@ fn slow_text(report: &SlowReport) -> String {
 
     let mut parts =
         vec!["Mean (and longest) times of the last minute, in ms:".to_owned(), members.trim_fmt()];
-    parts.extend(report.missing.iter().map(missing_line));
+    parts.extend(report.missing.iter().map(|missing| missing_line(missing, roster)));
     parts.push(shown(&report.verdict.message));
     parts.join("\n\n")
 }
@@ -186,8 +203,8 @@ fn table(header: &[&str]) -> Table {
     table
 }
 
-fn missing_line(missing: &Missing) -> String {
-    shown(&format!("{} is not included: {}", missing.address, missing.reason))
+fn missing_line(missing: &Missing, roster: &Roster) -> String {
+    shown(&format!("{} is not included: {}", names::address(roster, &missing.address), missing.reason))
 }
 
 fn shown(text: &str) -> String {

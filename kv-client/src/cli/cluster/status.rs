@@ -1,10 +1,11 @@
 //! `status`
 
+pub(super) mod attendance;
 mod backup;
 mod check;
 mod level;
 mod quorum;
-mod roster;
+pub(super) mod roster;
 mod standby;
 
 use std::time::Duration;
@@ -17,16 +18,17 @@ use kv_client::api::{self, Learner, QuotaStatus, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use kv_client::survey::counter;
-use kv_client::survey::{Description, HTTP_PLAIN, REPAIRS, SCRUBBED_MS, Survey, disk_problem};
+use kv_client::survey::{Description, HTTP_PLAIN, Link, REPAIRS, SCRUBBED_MS, Survey, disk_problem};
 use serde::Serialize;
 
+use self::attendance::{Attendance, Presence};
 use self::backup::{BackupObject, Backups};
 use self::level::FormatLevel;
 use super::fault::active::{self, ActiveFault};
 use super::member::list::ListedObject;
 use super::standby::StandbyObject;
 use crate::cli::common::context::Context;
-use crate::cli::common::nodes::NodeAnswer;
+use crate::cli::common::nodes::{NO_ANSWER, NodeAnswer};
 use crate::cli::common::{learners, names, nodes, quotas};
 use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
@@ -105,9 +107,8 @@ fn text(
     let mut table = Table::new();
     table.load_style(NOTHING);
     // The last column is empty unless a member has a name other than the id of its node.
-    let has_names = roster::has_names(roster);
-    let name_of = |id: Option<u64>| if has_names { roster::name_of(roster, id) } else { String::new() };
-    let last = if has_names { "name" } else { "" };
+    let name_of = |id: Option<u64>| id.and_then(|id| names::name(roster, id)).unwrap_or_default();
+    let last = if names::has_names(roster) { "name" } else { "" };
     table.set_header(["node", "address", "role", "term", "log", "applied", "version", "state", last]);
     for (index, column) in table.column_iter_mut().enumerate() {
         column.set_padding((0, 1));
@@ -115,10 +116,9 @@ fn text(
             column.set_cell_alignment(CellAlignment::Right);
         }
     }
-    let description = survey(asked).describe();
-    let mut notes = vec![description.leadership(&|id| names::node(roster, id))];
-    notes.extend(description.problems(&|id| names::node(roster, id)));
-    for NodeAnswer { name, answer, .. } in asked {
+    let mut notes = overview(asked, roster);
+    let attendance = Attendance::new(asked, roster);
+    for NodeAnswer { name, answer, .. } in attendance.nodes() {
         match answer {
             Ok(status) => {
                 let label = names::node(roster, status.id);
@@ -138,17 +138,6 @@ fn text(
                 if status.phase.contains(' ') && (status.members.is_empty() || status.ready) {
                     notes.push(format!("{label}: {}", status.phase));
                 }
-                for member in &status.members {
-                    // A refusal is no news about a member that is down.
-                    let is_running = answered(asked).any(|other| other.id == member.id);
-                    let cause = Unreachable::of(status, member.id);
-                    if let Some(cause) = cause.filter(|cause| *cause != Unreachable::Refused || is_running) {
-                        notes.push(format!(
-                            "{label} does not reach {}: {cause}",
-                            names::node(roster, member.id)
-                        ));
-                    }
-                }
                 table.add_row([
                     status.id.to_string(),
                     name.clone(),
@@ -162,15 +151,20 @@ fn text(
                 ]);
             }
             Err(why) => {
-                if why != NO_ANSWER {
+                let member = attendance.member_at(name);
+                let is_silent =
+                    member.map_or(why == NO_ANSWER, |it| attendance.presence(it) == Presence::Silent);
+                if !is_silent {
                     notes.push(format!("{name}: {why}"));
                 }
-                let id = quorum::id_at(asked, name);
+                let id = member.map(|member| member.id);
+                let role = if is_silent { NO_ANSWER } else { NOT_ASKED };
                 let node = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
-                table.add_row([node.as_str(), name, NO_ANSWER, "", "", "", "", "", &name_of(id)]);
+                table.add_row([node.as_str(), name, role, "", "", "", "", "", &name_of(id)]);
             }
         }
     }
+    notes.extend(attendance.stray_note());
     let is_encrypted = answered(asked).all(|status| !status.insecure);
     let traffic = if is_encrypted { "encrypted" } else { "not encrypted" };
     let clusters = survey(asked).clusters();
@@ -197,21 +191,46 @@ fn text(
     notes.extend(roster::without_vote(roster, learners));
     let faulty_count = answered(asked).filter(|status| status.faults_enabled).count();
     if faulty_count > 0 {
-        notes.push(format!(
-            "link faults are allowed on {faulty_count} of {} nodes (--enable-faults)",
-            asked.len()
-        ));
+        notes.push(format!("link faults are allowed on {} (--enable-faults)", share(faulty_count, asked)));
     }
     let disagreement = survey(asked).disagreement(&|id| names::node(roster, id));
     notes.extend(disagreement.map(|text| format!("WARNING: {text}")));
     format!("{}\n\n {}", table.trim_fmt(), notes.join("\n "))
 }
 
+/// Returns the sentences about the leader, the links, and the nodes that are not ready. Each link is named once, with its
+/// cause if one is known.
+fn overview(asked: &[NodeAnswer<api::Status>], roster: &Roster) -> Vec<String> {
+    let name = |id| names::node(roster, id);
+    let mut description = survey(asked).describe();
+    let mut explained = Vec::new();
+    for status in answered(asked) {
+        for member in &status.members {
+            let Some(cause) = Unreachable::of(status, member.id) else { continue };
+            // A refusal is no news about a member that is down, and a node mistakes an injected cut for a firewall.
+            let is_running = answered(asked).any(|other| other.id == member.id);
+            if cause == Unreachable::Refused && !is_running || description.is_cut(status.id, member.id) {
+                continue;
+            }
+            description.unreached.retain(|link| *link != Link { from: status.id, to: member.id });
+            explained.push(format!("{} does not reach {}: {cause}", name(status.id), name(member.id)));
+        }
+    }
+    [vec![description.leadership(&name)], explained, description.problems(&name)].concat()
+}
+
+/// Returns `count` as a share of the nodes. Those that did not answer are not counted against it.
+fn share(count: usize, asked: &[NodeAnswer<api::Status>]) -> String {
+    let known_count = answered(asked).count();
+    let limit = if known_count < asked.len() { " that answered" } else { "" };
+    format!("{count} of {known_count} nodes{limit}")
+}
+
 /// Returns a line with the oldest of the nodes' last complete scrubs, once there is one.
 fn last_scrub(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     let ends: Vec<u64> = answered(asked).filter_map(|status| counter(status, SCRUBBED_MS)).collect();
     let oldest = rfc3339(*ends.iter().min()?);
-    Some(format!("scrub: complete on {} of {} nodes, the oldest at {oldest}", ends.len(), asked.len()))
+    Some(format!("scrub: complete on {}, the oldest at {oldest}", share(ends.len(), asked)))
 }
 
 /// Returns a warning if users are on, but a node has no key file.
@@ -482,7 +501,7 @@ fn hex(id: u128) -> String {
 
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 const QUOTAS_SHOWN: usize = 5;
-const NO_ANSWER: &str = "no answer";
+const NOT_ASKED: &str = "not asked";
 
 #[cfg(test)]
 mod tests {
@@ -546,6 +565,91 @@ mod tests {
         assert!(text(&nodes, &[], &Roster::default(), adding).contains(expected));
     }
 
+    fn failed(name: &str, why: &str) -> NodeAnswer<api::Status> {
+        NodeAnswer { name: name.to_owned(), answer: Err(why.to_owned()), ..asked(9, Role::Follower, 0, &[]) }
+    }
+
+    fn unresolved(id: u64) -> NodeAnswer<api::Status> {
+        failed(&format!("10.0.0.{id}:7301"), "cannot resolve the name")
+    }
+
+    /// Returns a node without data, which has answered at a published port.
+    fn emptied(id: u64) -> NodeAnswer<api::Status> {
+        let mut node = asked(id, Role::Learner, 0, &[]);
+        node.name = format!("host:730{id}");
+        let Ok(status) = &mut node.answer else { panic!("it answers") };
+        status.incarnation += 1;
+        status.cluster = None;
+        node
+    }
+
+    fn rows(text: &str) -> Vec<&str> {
+        text.lines().skip(1).take_while(|line| !line.is_empty()).collect()
+    }
+
+    #[test]
+    fn a_member_that_is_silent_at_two_addresses_has_one_row() {
+        let running = |id| asked(id, Role::Follower, 2, &[1, 2, 3]);
+        for inner in [unresolved(3), failed("10.0.0.3:7301", NO_ANSWER)] {
+            let nodes = [running(1), running(2), failed("host:7303", NO_ANSWER), inner];
+            let text = text(&nodes, &[], &Roster::default(), adding);
+            assert!(
+                matches!(rows(&text)[..], [_, _, row] if row.starts_with("3 ") && row.ends_with(NO_ANSWER)),
+                "{text}"
+            );
+            assert!(text.contains("no answer at host:7303, which may be node 3"), "{text}");
+        }
+
+        // If no member is missing, the endpoint is another node.
+        let nodes = [running(1), running(2), running(3), failed("host:7304", NO_ANSWER)];
+        assert_eq!(rows(&text(&nodes, &[], &Roster::default(), adding)).len(), 4);
+    }
+
+    #[test]
+    fn nothing_is_stated_about_members_that_could_not_be_asked() {
+        let mut nodes = [asked(1, Role::Follower, 2, &[1, 2, 3]), unresolved(2), unresolved(3)];
+        let Ok(status) = &mut nodes[0].answer else { panic!("it answers") };
+        status.faults_enabled = true;
+
+        let text = text(&nodes, &[], &Roster::default(), adding);
+        for claim in [NO_ANSWER, "IS LOST", "Start", "of 3 nodes"] {
+            assert!(!text.contains(claim), "{claim}: {text}");
+        }
+        assert!(text.contains("could not ask node 2 (10.0.0.2:7301) or node 3"), "{text}");
+    }
+
+    #[test]
+    fn a_voter_that_runs_without_its_data_is_not_to_be_started() {
+        // Member 2 was rebuilt before, so its empty node has another id than the membership.
+        let survivor = || asked(1, Role::Follower, 2, &[1, 1_002, 3]);
+        let mut roster = survivor().answer.unwrap().roster();
+        roster.members.iter_mut().find(|member| member.id == 1_002).unwrap().number = Some(2);
+
+        let nodes = [survivor(), emptied(2), emptied(3), unresolved(1_002), unresolved(3)];
+        let both = text(&nodes, &[], &roster, adding);
+        assert_eq!(rows(&both).len(), 3, "{both}");
+        assert!(both.contains("kv-server recover") && !both.contains("Start"), "{both}");
+
+        // The start of the other voter is enough, and a recovery would lose writes.
+        let nodes = [survivor(), emptied(2), failed("10.0.0.3:7301", NO_ANSWER)];
+        let one = text(&nodes, &[], &roster, adding);
+        assert!(one.contains("Start node 3 (10.0.0.3:7301)\n") && !one.contains("recover"), "{one}");
+    }
+
+    #[test]
+    fn a_broken_link_is_named_once() {
+        let mut nodes = [asked(1, Role::Follower, 2, &[1, 2, 3])];
+        let (cause, number) = Unreachable::Mtu.counter(3);
+        let counters =
+            [("unreached_voter_2", 1), ("unreached_voter_3", 1), (&cause, number), ("injected_cut_3_1", 1)];
+        set_counters(&mut nodes[0], &counters[..3]);
+        let explained = format!("node 1 does not reach node 3: {}", Unreachable::Mtu);
+        assert_eq!(overview(&nodes, &Roster::default())[1..], [&explained, "node 1 does not reach node 2"]);
+
+        set_counters(&mut nodes[0], &counters);
+        assert_eq!(overview(&nodes, &Roster::default())[1..], ["node 1 does not reach node 2 or node 3"]);
+    }
+
     #[test]
     fn the_history_reaches_as_far_back_as_the_leader_says() {
         let mut nodes = [asked(1, Role::Follower, 2, &[1, 2]), asked(2, Role::Leader, 2, &[1, 2])];
@@ -579,7 +683,7 @@ mod tests {
             "format level 6; not switched to level 7 yet",
             "  node 1 holds it: it runs an older version",
             "  node 2 holds it: --format-level-max 6",
-            "  node 4 holds it: it does not answer",
+            "  node 4 may hold it: its version is not known",
         ];
         assert_eq!(format_level(&nodes).unwrap().lines(&Roster::default()), expected);
         let json = serde_json::to_value(StatusObject::new(&nodes, &[], &Roster::default())).unwrap();

@@ -37,9 +37,14 @@ pub(crate) async fn learners<'a>(
 
 /// Returns one sentence about a member that receives the state.
 pub(crate) fn sentence(learner: &Learner) -> String {
+    format!("node {} {}", learner.id, predicate(learner))
+}
+
+/// As [`sentence`], without the subject.
+pub(crate) fn predicate(learner: &Learner) -> String {
     let part = if learner.voter { "catches up" } else { "has no vote yet" };
     let silence = if learner.answers { "" } else { "; it does not answer" };
-    format!("node {} {part}: {}{silence}", learner.id, how_far(learner))
+    format!("{part}: {}{silence}", how_far(learner))
 }
 
 /// Returns how much of the state a member has, as a clause.

@@ -118,7 +118,7 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
                 let begun = runtime.now();
                 let deadline = begun + timeout;
                 let answer = match resolve(&client, &runtime, &name, deadline).await {
-                    Ok(node) => call(&node).deadline(deadline).await.map_err(|_| "no answer".to_owned()),
+                    Ok(node) => call(&node).deadline(deadline).await.map_err(|_| NO_ANSWER.to_owned()),
                     Err(why) => Err(format!("{why:#}")),
                 };
                 let at = begun + (runtime.now() - begun) / 2;
@@ -150,6 +150,8 @@ fn unseen_members(asked: &[NodeAnswer<Status>]) -> Vec<String> {
     others
 }
 
+/// Error of a node that was asked. Any other error means that no request could be sent.
+pub(crate) const NO_ANSWER: &str = "no answer";
 /// Maximum number of members that are asked in addition to the endpoints.
 const MEMBERS_MAX: usize = 64;
 /// Time for the address of an endpoint that the client has looked up before.

@@ -23,7 +23,11 @@ pub(super) async fn serve(
     parameters.finish()?;
     Ok(match gateway.node.cluster_load(gateway.context()).await {
         Ok(load) if path == "/top" => reply::json(StatusCode::OK, &load.top()),
-        Ok(load) => reply::json(StatusCode::OK, &load.slow()),
+        Ok(load) => {
+            // Without the names, the report has the ids.
+            let roster = gateway.node.roster().await.unwrap_or_default();
+            reply::json(StatusCode::OK, &load.slow(&roster))
+        }
         Err(refusal) => refused(&refusal),
     })
 }

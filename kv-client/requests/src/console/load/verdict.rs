@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-use crate::api::MemberTimes;
+use crate::api::{MemberTimes, Roster};
+use crate::console::survey::names;
 
 /// Mean time from which a stage counts as slow.
 const SLOW_US: u64 = 20_000;
@@ -46,7 +47,7 @@ struct Suspect<'a> {
 }
 
 /// Names the slowest stage of any member. `missing` has the addresses of the members without times.
-pub(super) fn diagnose(members: &[MemberTimes], missing: &[&str]) -> Diagnosis {
+pub(super) fn diagnose(members: &[MemberTimes], missing: &[String], roster: &Roster) -> Diagnosis {
     let mut suspects = Vec::new();
     for member in members {
         let stages = [
@@ -66,9 +67,13 @@ pub(super) fn diagnose(members: &[MemberTimes], missing: &[&str]) -> Diagnosis {
             let is_alike =
                 |other: &&Suspect<'_>| other.cause == worst.cause && other.time_us >= worst.time_us / 2;
             match suspects.iter().filter(is_alike).count() {
-                1 => format!("{}.", worst.finding()),
+                1 => format!("{}.", worst.finding(roster)),
                 count => {
-                    format!("{}; {count} of {} members have this problem.", worst.finding(), members.len())
+                    format!(
+                        "{}; {count} of {} members have this problem.",
+                        worst.finding(roster),
+                        members.len()
+                    )
                 }
             }
         }
@@ -114,7 +119,7 @@ impl Suspect<'_> {
         }
     }
 
-    fn finding(&self) -> String {
+    fn finding(&self, roster: &Roster) -> String {
         let MemberTimes { id, address, leader, .. } = self.member;
         let role = if *leader { ", the leader," } else { "" };
         let finding = match self.cause {
@@ -124,7 +129,10 @@ impl Suspect<'_> {
             Cause::Apply => "applies writes slowly: a round takes",
             Cause::Load => "is overloaded: the wait for admission takes",
         };
-        format!("Node {id} at {address}{role} {finding} {} ms", self.time_us / 1_000)
+        let mut name = names::node(roster, *id);
+        // It begins the sentence.
+        name[..1].make_ascii_uppercase();
+        format!("{name} at {address}{role} {finding} {} ms", self.time_us / 1_000)
     }
 }
 
@@ -137,17 +145,17 @@ mod tests {
         let mut members =
             [1, 2].map(|id| MemberTimes { id, address: format!("kv{id}:7301"), ..MemberTimes::default() });
         members[0].admission.mean_us = 900_000;
-        assert_eq!(diagnose(&members, &[]).cause, Some(Cause::Load));
+        assert_eq!(diagnose(&members, &[], &Roster::default()).cause, Some(Cause::Load));
 
         members[1].sync.mean_us = 80_000;
         assert_eq!(
-            diagnose(&members, &[]).message,
+            diagnose(&members, &[], &Roster::default()).message,
             "Node 2 at kv2:7301 has a slow disk: a sync takes 80 ms."
         );
 
         members[0].sync.latest_us = 90_000;
         assert_eq!(
-            diagnose(&members, &[]).message,
+            diagnose(&members, &[], &Roster::default()).message,
             "Node 1 at kv1:7301 has a slow disk: a sync takes 90 ms; 2 of 2 members have this problem."
         );
     }

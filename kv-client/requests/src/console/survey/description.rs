@@ -21,6 +21,8 @@ pub struct Description {
     pub not_ready: Vec<NotReady>,
     /// Newest first.
     pub elections: Vec<Election>,
+    /// Faults that the nodes apply on request. Nodes up to 0.1.4 do not report theirs.
+    pub injected: Vec<Injected>,
 }
 
 /// Way from one node to another.
@@ -64,6 +66,55 @@ impl Election {
     }
 }
 
+/// Injected fault that is in force on one direction of a link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Injected {
+    /// Id of the sender.
+    pub from: u64,
+    /// Id of the receiver.
+    pub to: u64,
+    /// Kind of the fault.
+    pub effect: Effect,
+    /// 1 for a cut, millionths for a loss, and microseconds for a delay.
+    pub amount: u64,
+}
+
+/// Kind of an injected fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Effect {
+    /// Nothing passes.
+    Cut,
+    /// A share of the packets is lost.
+    Loss,
+    /// The packets are late.
+    Delay,
+}
+
+impl Injected {
+    /// Returns this as a counter of a status.
+    pub fn counter(self) -> (String, u64) {
+        (format!("injected_{}_{}_{}", self.effect.word(), self.from, self.to), self.amount)
+    }
+
+    fn of((name, amount): &(String, u64)) -> Option<Self> {
+        let (word, link) = name.strip_prefix("injected_")?.split_once('_')?;
+        let (from, to) = link.split_once('_')?;
+        let effect = [Effect::Cut, Effect::Loss, Effect::Delay].into_iter().find(|it| it.word() == word)?;
+        Some(Self { from: from.parse().ok()?, to: to.parse().ok()?, effect, amount: *amount })
+    }
+}
+
+impl Effect {
+    fn word(self) -> &'static str {
+        match self {
+            Self::Cut => "cut",
+            Self::Loss => "loss",
+            Self::Delay => "delay",
+        }
+    }
+}
+
 impl Survey<'_> {
     /// Describes the cluster.
     pub fn describe(&self) -> Description {
@@ -80,7 +131,11 @@ impl Survey<'_> {
                 description.not_ready.push(NotReady { id: status.id, reason: why_not_ready(status) });
             }
             description.elections.extend(status.counters.iter().filter_map(Election::of));
+            description.injected.extend(status.counters.iter().filter_map(Injected::of));
         }
+        // Both ends report a cut.
+        description.injected.sort_unstable();
+        description.injected.dedup();
         description.unreached.sort_unstable();
         description.elections.sort_by_key(|election| Reverse((election.term, election.age_ms)));
         description.elections.dedup_by_key(|election| election.term);
@@ -89,6 +144,12 @@ impl Survey<'_> {
 }
 
 impl Description {
+    /// Returns whether an injected fault cuts either direction between two nodes.
+    pub fn is_cut(&self, one: u64, other: u64) -> bool {
+        let is_between = |fault: &Injected| [(one, other), (other, one)].contains(&(fault.from, fault.to));
+        self.injected.iter().any(|fault| fault.effect == Effect::Cut && is_between(fault))
+    }
+
     /// Returns a sentence about the leader.
     pub fn leadership(&self, names: Names<'_>) -> String {
         match self.leader {

@@ -133,7 +133,7 @@ fn without_leader(asked: &[NodeAnswer<Status>], roster: &Roster) -> String {
         return format!("{} is not ready: {}", names::node(roster, status.id), status.phase);
     }
     match quorum::shortage(asked, roster) {
-        Some(shortage) => format!("{}; start {}", shortage.count, shortage.missing),
+        Some(shortage) => format!("{}; {}", shortage.count, shortage.advice.join("; ")),
         None if survey(asked).clusters().is_empty() => {
             let phases: BTreeSet<&str> = answered(asked).map(|status| status.phase.as_str()).collect();
             format!("the nodes have not formed a cluster yet: {}", Vec::from_iter(phases).join("; "))

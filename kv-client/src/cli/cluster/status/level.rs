@@ -82,7 +82,7 @@ impl<'a> FormatLevel<'a> {
                 (Reason::Setting, Some(allowed)) => {
                     format!("  {name} holds it: --format-level-max {allowed}")
                 }
-                (Reason::Silent, _) => format!("  {name} holds it: it does not answer"),
+                (Reason::Silent, _) => format!("  {name} may hold it: its version is not known"),
                 _ => format!("  {name} holds it: it runs an older version"),
             });
         }

@@ -1,60 +1,82 @@
-//! The members as the nodes know them, and whether enough of them answer.
+//! Lack of voters, and what to do about it.
 
-use kv_client::api::{Member, Roster, Status};
+use kv_client::api::{Roster, Status};
 
-use super::{answered, survey};
+use super::attendance::{Attendance, Presence};
+use super::survey;
 use crate::cli::common::names;
 use crate::cli::common::nodes::NodeAnswer;
 
-/// Returns the members that the node with the latest term lists.
-fn members(asked: &[NodeAnswer<Status>]) -> &[Member] {
-    let listing = answered(asked).filter(|status| !status.members.is_empty());
-    listing.max_by_key(|status| status.term).map_or(&[], |status| &status.members)
-}
-
-/// Returns the id of the member at an address, which the node itself may not tell.
-pub(super) fn id_at(asked: &[NodeAnswer<Status>], address: &str) -> Option<u64> {
-    members(asked).iter().find(|member| member.address == address).map(|member| member.id)
-}
-
 /// If too few voters answer, says so, and which ones are missing.
 pub(super) fn loss(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<String> {
-    let Shortage { count, missing } = shortage(asked, roster)?;
+    let Shortage { count, advice, is_certain, may_serve } = shortage(asked, roster)?;
     if survey(asked).describe().leader.is_some() {
         // Only this command is cut off from them.
         return None;
     }
-    Some(format!(
-        "THE QUORUM IS LOST: {count}.\n Start {missing}\n If they run, they may still serve on the other side of a partition"
-    ))
+
+    let headline = if is_certain { "THE QUORUM IS LOST" } else { "NO QUORUM ANSWERS" };
+    let mut lines = vec![format!("{headline}: {count}.")];
+    for mut sentence in advice {
+        sentence[..1].make_ascii_uppercase();
+        lines.push(sentence);
+    }
+    if may_serve {
+        lines.push("If they run, they may still serve on the other side of a partition".to_owned());
+    }
+    Some(lines.join("\n "))
 }
 
 /// Lack of voters, as parts of a sentence.
 pub(super) struct Shortage {
     /// Numbers of the voters that answer, and that are needed.
     pub(super) count: String,
-    /// Voters that do not answer.
-    pub(super) missing: String,
+    /// Clauses that name the missing voters, and the remedy.
+    pub(super) advice: Vec<String>,
+    /// The voters that could not be asked would not make a quorum either.
+    is_certain: bool,
+    /// The voters that are out of sight could be a quorum by themselves.
+    may_serve: bool,
 }
 
 /// Returns the lack of voters, if too few answer.
 pub(super) fn shortage(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<Shortage> {
-    let voters = || members(asked).iter().filter(|member| member.voter);
-    let missing: Vec<_> = voters()
-        .filter(|voter| {
-            answered(asked).all(|status| (status.id, status.incarnation) != (voter.id, voter.incarnation))
-        })
-        .collect();
-    let (count, needed) = (voters().count(), voters().count() / 2 + 1);
-    let answering = count - missing.len();
-    if count == 0 || answering >= needed {
+    let attendance = Attendance::new(asked, roster);
+    let voters = || attendance.members.iter().filter(|member| member.voter);
+    let named = |presence| -> Vec<String> {
+        let found = voters().filter(|voter| attendance.presence(voter) == presence);
+        found.map(|voter| format!("{} ({})", names::node(roster, voter.id), voter.address)).collect()
+    };
+    let [answering, emptied, silent, unasked] =
+        [Presence::Answers, Presence::Emptied, Presence::Silent, Presence::Unasked].map(named);
+    let count = voters().count();
+    let needed = count / 2 + 1;
+    if count == 0 || answering.len() >= needed {
         return None;
     }
-    let missing: Vec<_> = missing
-        .into_iter()
-        .map(|voter| format!("{} ({})", names::node(roster, voter.id), voter.address))
-        .collect();
-    let verb = if answering == 1 { "answers" } else { "answer" };
-    let count = format!("{answering} of {count} voters {verb}, {needed} are needed");
-    Some(Shortage { count, missing: missing.join(" or ") })
+
+    let mut advice = Vec::new();
+    if !silent.is_empty() {
+        advice.push(format!("start {}", silent.join(" or ")));
+    }
+    if !unasked.is_empty() {
+        advice.push(format!("this command could not ask {}", unasked.join(" or ")));
+    }
+    if !emptied.is_empty() {
+        advice.push(format!("check the volume of {}: the data is missing", emptied.join(" and ")));
+    }
+    if count - emptied.len() < needed {
+        advice.push(
+            "if it is gone, restore a backup, or use `kv-server recover` on a node with data".to_owned(),
+        );
+    }
+
+    let verb = if answering.len() == 1 { "answers" } else { "answer" };
+    let data = if emptied.is_empty() { "" } else { " with data" };
+    Some(Shortage {
+        count: format!("{} of {count} voters {verb}{data}, {needed} are needed", answering.len()),
+        advice,
+        is_certain: answering.len() + unasked.len() < needed,
+        may_serve: silent.len() + unasked.len() >= needed,
+    })
 }

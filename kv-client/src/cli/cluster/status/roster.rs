@@ -11,8 +11,12 @@ use crate::cli::common::context::Context;
 use crate::cli::common::nodes::{self, NodeAnswer};
 use crate::cli::common::{learners, names};
 
-/// Returns the roster of the node whose view counts. If that does not answer, its status must do.
-pub(super) async fn ask(context: &Context, asked: &[NodeAnswer<Status>], timeout: Duration) -> Roster {
+/// Returns the roster of the node whose view counts. Falls back to its status.
+pub(in crate::cli::cluster) async fn ask(
+    context: &Context,
+    asked: &[NodeAnswer<Status>],
+    timeout: Duration,
+) -> Roster {
     let roster = ask_complete(context, asked, timeout).await;
     roster.or_else(|| reference(asked).map(Status::roster)).unwrap_or_default()
 }
@@ -37,25 +41,18 @@ pub(super) async fn ask_complete(
     }
 }
 
-/// Returns whether any member has a name other than the id of its node.
-pub(super) fn has_names(roster: &Roster) -> bool {
-    roster.members.iter().any(|member| member.node.is_some_and(|node| member.name != node.to_string()))
-}
-
-/// Returns the name of a node's member for a table; empty if it is not known.
-pub(super) fn name_of(roster: &Roster, node: Option<u64>) -> String {
-    let member = node.and_then(|node| roster.of_node(node));
-    member.map(|member| terminal::field(member.name.as_bytes()).into_owned()).unwrap_or_default()
-}
-
 /// Returns one sentence for each member that receives the state, stays a learner, or has not started.
 pub(super) fn without_vote(roster: &Roster, progress: &[Learner]) -> Vec<String> {
     let started = |learner: &Learner| match roster.of_node(learner.id).filter(|member| member.learner) {
-        Some(member) => {
+        Some(_) => {
             let silence = if learner.answers { "" } else { "; it does not answer" };
-            format!("{} is a learner: {}{silence}", names::member(member), learners::how_far(learner))
+            format!(
+                "{} is a learner: {}{silence}",
+                names::node(roster, learner.id),
+                learners::how_far(learner)
+            )
         }
-        None => learners::sentence(learner),
+        None => format!("{} {}", names::node(roster, learner.id), learners::predicate(learner)),
     };
     let unstarted = |member: &RosterMember| {
         format!("member {} at {} has not started", member.id, terminal::field(member.address.as_bytes()))
