@@ -1,5 +1,8 @@
 """Partitions by hand, and how the commands describe them (docs/guides/partitions.md)."""
 
+import re
+from functools import partial
+
 import pytest
 from rig import Cluster, Rig, eventually
 
@@ -56,3 +59,52 @@ def test_bad_arguments_change_nothing(cluster: Cluster) -> None:
     for arguments, code in [("isolate 9", 3), ("cut 1 1", 2), ("split 1,2 2", 2), ("split 1,2,3", 2), ("loss 120%", 2)]:
         cluster.kv("fault", *arguments.split(), code=code)
     cluster.kv("fault", "show", says="no faults")
+
+
+@pytest.mark.gate
+def test_the_end_of_a_short_fault_leaves_a_longer_one_on_its_link(cluster: Cluster) -> None:
+    cluster.kv("fault", "delay", "2ms", 3)
+    cluster.kv("fault", "cut", 1, 2)
+    before = cluster.kv("fault", "show").stdout
+    cluster.kv("fault", "delay", "9ms", "--for=2s")
+    cluster.kv("fault", "isolate", 2, "--for=2s")
+    eventually("the short faults end", lambda: "for" not in cluster.kv("fault", "show").stdout)
+    assert cluster.kv("fault", "show").stdout == before
+
+    # The sockets agree with the list.
+    def in_force() -> set[tuple[object, ...]]:
+        return {(it["from"], it["to"], it["effect"], it["amount"]) for it in cluster.status()["description"]["injected"]}
+
+    delays = {(one, other, "delay", 2_000) for one, other in [(1, 3), (2, 3), (3, 1), (3, 2)]}
+    eventually("the first faults are in force", lambda: in_force() == {(1, 2, "cut", 1), *delays})
+
+
+@pytest.mark.gate
+def test_a_user_heals_the_fault_that_took_the_leader(rig: Rig) -> None:
+    cluster = Cluster(rig, options={"enable-faults": "true"}, key_file=rig.keygen()).up()
+    for user in "root", "reader":
+        cluster.kv("user", "add", user)
+    cluster.kv("user", "grant-role", "root", "root")
+    cluster.kv("auth", "enable")
+
+    cluster.kv("fault", "split", 1, 2, "--key-file=root.key")
+    eventually("no node is ready", lambda: len(cluster.status()["description"]["not_ready"]) == 3)
+    eventually("no rights are confirmed", lambda: cluster.kv("top", "--key-file=root.key", "--timeout=2s", code=5))
+    assert cluster.kv("fault", "heal", "--key-file=reader.key", code=None).code != 0
+    cluster.kv("fault", "show", "--key-file=root.key", says="node 1 <-> node 2: cut")
+    cluster.kv("fault", "heal", "--key-file=root.key", says="no faults")
+    eventually("a healthy cluster", lambda: cluster.kv("status", "--check"))
+
+
+@pytest.mark.gate
+def test_one_name_makes_all_commands_speak_of_members(rig: Rig) -> None:
+    cluster = Cluster(rig, options={"enable-faults": "true"})
+    cluster.node_options[2]["name"] = "oak"
+    cluster.up()
+    eventually("the name", lambda: cluster.kv("member", "list", says="oak"))
+    cluster.kv("fault", "isolate", "oak", says="member 1 <-> member oak: cut")
+
+    for command in "status", "slow":
+        said = eventually(command, partial(cluster.kv, command, says="member oak does not reach member 1 or member 3"))
+        assert not re.search(r"[Nn]ode \d", said.stdout), said.stdout
+    cluster.kv("slow", matches=r"\n oak ")

@@ -68,7 +68,9 @@ impl Access {
             Operation::ReadTxn(_) if login.caller == Caller::Anyone => Needs::Root,
             _ => operation.needs(is_direct, node.level()),
         };
-        let needs_leader = needs != Needs::Nothing && !matches!(operation, Operation::OwnSnapshot);
+        // A fault may be the reason why there is no leader, and the user who has set it must be able to heal it.
+        let needs_leader =
+            needs != Needs::Nothing && !matches!(operation, Operation::OwnSnapshot | Operation::Faults);
         Self { needs, login, is_kept, is_read: operation.is_read(), is_direct, needs_leader }
     }
 

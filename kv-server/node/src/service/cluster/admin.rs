@@ -64,6 +64,9 @@ pub(crate) fn status(
     counters.extend(cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
     let brief = brief_status(cluster, runtime, running);
     counters.extend(cluster.silences.counters(&brief.members));
+    if let Some(faults) = &cluster.faults {
+        counters.extend(faults.counters(&running.node, brief.id, &brief.members));
+    }
     Status { counters, ..brief }
 }
 

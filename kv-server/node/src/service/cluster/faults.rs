@@ -5,7 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client_protocol::api::{MemberFault, MemberFaults, MemberFaultsRequest};
+use kv_client_protocol::api::{Member, MemberFault, MemberFaults, MemberFaultsRequest};
+use kv_client_requests::survey::{Effect, Injected};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::status::Phase;
@@ -23,7 +24,7 @@ pub(crate) struct Faults {
 
 #[derive(Default)]
 struct Orders {
-    /// At most one for each member, direction and kind.
+    /// Oldest first. Of those that overlap on a link, the strongest of each kind applies.
     list: Vec<Order>,
     /// Links of the socket that have their policies from these orders.
     applied: Vec<(Direction, SocketAddr)>,
@@ -33,6 +34,23 @@ struct Orders {
 struct Order {
     fault: MemberFault,
     begun: Instant,
+}
+
+impl Orders {
+    /// Adds a fault. It replaces only those like it that would end no later, so that its end leaves the others in force.
+    fn add(&mut self, fault: MemberFault, now: Instant) {
+        let kind =
+            |it: &MemberFault| (it.node, it.direction, it.policy.cut, it.policy.loss > 0, it.at_next_write);
+        let is_alike = |order: &Order| kind(&order.fault) == kind(&fault);
+        let left_ms = |it: &MemberFault| it.left_ms.unwrap_or(u64::MAX);
+        self.list.retain(|order| !is_alike(order) || left_ms(&order.at(now)) > left_ms(&fault));
+
+        let alike: Vec<usize> = (0..self.list.len()).filter(|index| is_alike(&self.list[*index])).collect();
+        if let Some(shortest) = alike.get(OVERLAPS_MAX - 1) {
+            self.list.remove(*shortest);
+        }
+        self.list.push(Order { fault, begun: now });
+    }
 }
 
 impl Order {
@@ -75,11 +93,9 @@ impl Faults {
         }
         let now = runtime.now();
         let members = node.status().members;
-        let kind = |it: &MemberFault| (it.node, it.direction, it.policy.cut, it.policy.loss > 0);
         let mut orders = self.orders();
         for fault in request.set.into_iter().filter(|fault| members.iter().any(|it| it.id == fault.node)) {
-            orders.list.retain(|order| kind(&order.fault) != kind(&fault));
-            orders.list.push(Order { fault, begun: now });
+            orders.add(fault, now);
         }
         self.apply(&mut orders, node, now);
 
@@ -88,6 +104,31 @@ impl Faults {
             runtime.spawn("faults", self.clone().refresh(runtime.clone(), node.clone()));
         }
         MemberFaults { faults: orders.list.iter().map(|order| order.at(now)).collect() }
+    }
+
+    /// Returns the faults in force on the links to `members`, as counters of a status.
+    pub(super) fn counters(
+        &self,
+        node: &Node<KvMachine>,
+        own: u64,
+        members: &[Member],
+    ) -> Vec<(String, u64)> {
+        let mut counters = Vec::new();
+        for (direction, address, policy) in self.socket.links() {
+            for member in members.iter().filter(|member| node.member_address(member.id) == Some(address)) {
+                let [from, to] =
+                    if direction == Direction::Outgoing { [own, member.id] } else { [member.id, own] };
+                let effects = [
+                    (Effect::Cut, u64::from(policy.cut)),
+                    (Effect::Loss, u64::from(policy.loss)),
+                    (Effect::Delay, u64::from(policy.delay_max_us)),
+                ];
+                for (effect, amount) in effects.into_iter().filter(|(_, amount)| *amount > 0) {
+                    counters.push(Injected { from, to, effect, amount }.counter());
+                }
+            }
+        }
+        counters
     }
 
     /// Ends the faults whose time is over, and follows members to new addresses, as long as there are orders.
@@ -134,3 +175,42 @@ impl Faults {
 }
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// Maximum number of faults of one kind on a link. A further one replaces the one that would end first.
+const OVERLAPS_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cut(left_ms: Option<u64>) -> MemberFault {
+        let policy = LinkPolicy { cut: true, ..LinkPolicy::default() };
+        MemberFault { node: 2, direction: Direction::Outgoing, policy, left_ms, at_next_write: false }
+    }
+
+    /// Adds one fault in each millisecond, and returns those that are kept.
+    fn kept(faults: impl IntoIterator<Item = MemberFault>) -> Vec<MemberFault> {
+        let mut orders = Orders::default();
+        for (ms, fault) in (0..).zip(faults) {
+            orders.add(fault, Instant::from_nanos(ms * 1_000_000));
+        }
+        orders.list.iter().map(|order| order.fault).collect()
+    }
+
+    #[test]
+    fn a_fault_replaces_only_those_that_it_outlasts() {
+        let [endless, long, short] = [None, Some(9_000), Some(50)].map(cut);
+        assert_eq!(kept([endless, long, short]), [endless, long, short]);
+        assert_eq!(kept([endless, short, long, long]), [endless, long]);
+        assert_eq!(kept([endless, short, endless]), [endless]);
+
+        let waiting = MemberFault { at_next_write: true, ..endless };
+        assert_eq!(kept([endless, waiting]), [endless, waiting]);
+    }
+
+    #[test]
+    fn the_faults_of_a_link_are_bounded_and_the_longest_stay() {
+        let faults: Vec<_> = (1..100).rev().map(|seconds| cut(Some(seconds * 1_000))).collect();
+        let expected = [&faults[..OVERLAPS_MAX - 1], &faults[faults.len() - 1..]].concat();
+        assert_eq!(kept(faults), expected);
+    }
+}
