@@ -677,6 +677,25 @@ class TestPage:
         expect(page.locator("#account")).to_have_text("Logged in as rootLog out")
         assert page.evaluate("Object.keys(localStorage).length + document.cookie.length") == 0
 
+    def test_injected_faults(self):
+        cluster = Cluster(self.rig, options={"enable-faults": "true"}).up()
+        eventually("node 1 leads", lambda: cluster.kv("leader", "move", 1))
+        page = self.open("cluster", url=f"{cluster.url(1)}/")
+        cluster.kv("fault", "isolate", 3)
+        cluster.kv("fault", "delay", "2ms", 2)
+        expect(page.locator("h1")).to_have_text("Node 3 does not answer.")
+        expect(page.locator(".injected")).to_contain_text("Node 1 ↔ Node 2 is delayed by 2 ms; Node 1 ↔ Node 3 is cut")
+        expect(page.locator(".headline code")).to_have_text("kv-client fault heal")
+        self.picture(page, "injected-faults")
+        cluster.kv("fault", "heal")
+        expect(page.locator("h1")).to_have_text("All 3 members answer.")
+        expect(page.locator(".injected")).to_have_count(0)
+
+        # Only node 3 knows of this fault.
+        cluster.kv("fault", "isolate", 3, "--at-next-write")
+        cluster.kv("put", "key", "value", f"--endpoints={cluster.addresses[3]}", "--timeout=1s", code=None)
+        expect(page.locator(".headline code")).to_have_text("kv-client fault show")
+
     def test_failures(self):
         """Ends the nodes one after the other."""
         page = self.open("cluster")

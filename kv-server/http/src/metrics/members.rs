@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus, Member, Role, Roster, Status};
-use kv_client::survey::{Description, Survey, counter};
+use kv_client::survey::{Description, Survey, counter, names};
 use kv_port::Node;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
@@ -75,6 +75,8 @@ pub(crate) struct Overview {
     rev: u64,
     members: Vec<Row>,
     description: Description,
+    /// Some member that answers allows injected faults, so one that is silent may have them too.
+    faults_enabled: bool,
     /// Load over the last minutes, oldest first.
     load: Vec<Sample>,
     /// Null if the cluster makes no backups.
@@ -335,6 +337,7 @@ impl Known {
             cluster: newest.and_then(|status| status.cluster).map(|cluster| format!("{cluster:032x}")),
             node: self.own,
             description: Survey::new(self.present().map(Arc::as_ref)).describe(),
+            faults_enabled: self.present().any(|status| status.faults_enabled),
             leader: leader.map(|leader| leader.id),
             term: newest.map_or(0, |status| status.term),
             rev: self.present().map(|status| status.revision).max().unwrap_or_default(),
@@ -350,7 +353,8 @@ impl Known {
                 error: status.error.clone(),
                 verified_rev: self.verifications.iter().filter_map(|(_, it)| it.verified_revision).max(),
                 verify_error: self.verifications.iter().find_map(|(id, it)| {
-                    Some(format!("node {id}: {}", it.error.as_ref().filter(|_| !it.is_uploading)?))
+                    let name = roster.map_or_else(|| format!("node {id}"), |roster| names::node(roster, *id));
+                    Some(format!("{name}: {}", it.error.as_ref().filter(|_| !it.is_uploading)?))
                 }),
             }),
             standby: None,

@@ -3,22 +3,21 @@
 // Age from which a backup is shown as a warning: a minute more than the longest `backup_every`.
 const BACKUP_AGE_LATE_MS = 360000;
 
-/** Returns a member as the subject of a sentence: by its name, unless that is the id of its node. */
-function memberLabel({ id, name }) {
-  return name && name !== String(id) ? `Member ${name}` : `Node ${id}`;
+/** Returns a member as the subject of a sentence. If any member has a name other than the id of its node, all go by their names. */
+function labelOf(members, id) {
+  const name = members.find(member => member.id === id)?.name;
+  return name && members.some(member => member.name && member.name !== String(member.id)) ? `Member ${name}` : `Node ${id}`;
 }
 
-const labelOf = (members, id) => memberLabel(members.find(member => member.id === id) ?? { id });
-
 /** Returns the state of the cluster in two sentences, with how bad it is, and what to type if it stays so. */
-function state({ members, node, description, standby }, ready) {
+function state({ members, node, description, standby, faults_enabled }, ready) {
   const { leader, term, unreached, not_ready } = description;
   const label = id => labelOf(members, id);
   const voters = members.filter(member => member.voter);
   const answering = voters.filter(member => member.answers).length;
   const quorum = Math.floor(voters.length / 2) + 1;
   const silent = members.filter(member => !member.answers);
-  const silence = silent.map(member => `${memberLabel(member)} does not answer.`).join(' ');
+  const silence = silent.map(member => `${label(member.id)} does not answer.`).join(' ');
   if (members.length === 0) return ['warn', 'This node has no cluster yet.', 'It waits for the other members.'];
   if (answering < quorum && leader === null) {
     const unknown = 'This node serves only stale reads. The others may be down, or may still serve on the other side of a partition.';
@@ -36,7 +35,10 @@ function state({ members, node, description, standby }, ready) {
   const leads = `${label(leader)} leads in term ${term}. ${reserve}`;
   // The command has the id, because a name may need quotes or match another member.
   const lost = silent.find(member => unreached.some(link => link.from === leader && link.to === member.id));
-  if (silent.length > 0) return ['warn', silence, leads, lost && [`If node ${lost.id} is gone for good:`, `kv-client member remove ${lost.id}`]];
+  // A member can cut itself off, and no other one then knows of the fault.
+  const remedy = faults_enabled ? ['An injected fault may be the cause. To list them:', 'kv-client fault show']
+    : lost && [`If ${label(lost.id).replace(/^./, first => first.toLowerCase())} is gone for good:`, `kv-client member remove ${lost.id}`];
+  if (silent.length > 0) return ['warn', silence, leads, remedy];
   const led = `${label(leader)} leads in term ${term}.`;
   if (not_ready.length > 0) return ['warn', `${label(not_ready[0].id)} is not ready.`, `${sentence(not_ready[0].reason)} ${led}`];
   if (unreached.length > 0) return ['warn', 'Some members do not reach each other.', led];
@@ -63,14 +65,14 @@ function standbyLine({ state, source, lag_ms, copied_keys, error }) {
   return h('p', { className: `standby ${error ? 'warn' : ''}` }, parts.filter(Boolean).join(' '));
 }
 
-function memberRow(member, own) {
+function memberRow(member, own, label) {
   const role = member.answers ? member.role : 'no answer';
   const lag = member.lag === null ? '–' : member.lag === 0 ? '0' : plural(member.lag, 'entry', 'entries');
   const contact = member.contact_ms === null ? '–' : member.contact_ms < 2000 ? 'now' : `${duration(member.contact_ms)} ago`;
   const node = member.name && member.name !== String(member.id) && `node ${member.id}`;
   const notes = [node, member.id === own && 'this node', !member.voter && 'no vote'].filter(Boolean).join(', ');
   return h('tr', { className: member.answers ? '' : 'silent' },
-    h('th', { scope: 'row' }, memberLabel(member), notes && h('small', {}, notes)),
+    h('th', { scope: 'row' }, label(member.id), notes && h('small', {}, notes)),
     h('td', { className: `role ${role.replace(' ', '-')}`, 'data-name': 'Role' }, role),
     h('td', { 'data-name': 'Lag' }, lag),
     h('td', { 'data-name': 'Last contact' }, contact),
@@ -92,19 +94,22 @@ function clusterView(root) {
   const columns = ['Member', 'Role', 'Lag', 'Last contact', 'Running for', 'Version', 'Memory', 'Free disk', 'Address'];
   return {
     refresh({ cluster, ready }) {
-      const [level, title, detail, remedy] = state(cluster, ready);
+      const label = id => labelOf(cluster.members, id);
+      const faults = injectedFaults(cluster.description, label);
+      const [level, title, detail, advice] = state(cluster, ready);
+      const remedy = faults.length > 0 ? ['To end them:', 'kv-client fault heal'] : advice;
       const is_open = cluster.members.some(member => member.encrypted === false);
-      update(headline, [level, title, detail, remedy, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
+      update(headline, [level, title, detail, remedy, faults, cluster.rev, is_open, cluster.backup, cluster.standby], () => [
         h('h1', { className: level }, title),
         h('p', {}, detail, ' ', h('span', { className: 'quiet' }, `Revision ${cluster.rev}.${is_open ? ' Traffic is not encrypted.' : ''}`)),
+        faults.length > 0 && h('p', { className: 'injected warn' }, `Injected faults: ${faults.join('; ')}.`),
         remedy && h('p', { className: 'hint' }, `${remedy[0]} `, h('code', {}, remedy[1])),
         cluster.standby?.source && standbyLine(cluster.standby),
         cluster.backup && backupLine(cluster.backup),
       ]);
       update(members, [cluster.members, cluster.node], () => h('table', { className: 'members' },
         h('thead', {}, h('tr', {}, columns.map(name => h('th', { scope: 'col' }, name)))),
-        h('tbody', {}, cluster.members.map(member => memberRow(member, cluster.node)))));
-      const label = id => labelOf(cluster.members, id);
+        h('tbody', {}, cluster.members.map(member => memberRow(member, cluster.node, label)))));
       network.hidden = cluster.members.length < 2;
       if (!network.hidden) network.replaceChildren(linksFigure(cluster, label), electionList(cluster.description, label));
       // A chart that is being read stays.

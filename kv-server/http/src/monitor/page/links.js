@@ -3,10 +3,21 @@
 /** Returns `up`, `down`, or `unknown` for a link about which no member that answers can tell. */
 function linkState({ node, description }, one, other) {
   const ends = [one.id, other.id];
+  if (description.injected.some(({ from, to, effect }) => effect === 'cut' && ends.includes(from) && ends.includes(to))) return 'down';
   if (description.unreached.some(({ from, to }) => ends.includes(from) && ends.includes(to))) return 'down';
   if (one.answers && other.answers) return 'up';
   if (ends.includes(node)) return 'down';
   return [one, other].some(member => member.answers && member.id === description.leader) ? 'up' : 'unknown';
+}
+
+/** Returns a phrase for each injected fault. One that is the same in both directions has a single phrase. */
+function injectedFaults({ injected }, label) {
+  return injected.flatMap(({ from, to, effect, amount }) => {
+    const is_mutual = injected.some(other => other.from === to && other.to === from && other.effect === effect && other.amount === amount);
+    if (is_mutual && from > to) return [];
+    const what = { cut: 'is cut', loss: `loses ${amount / 10000}%`, delay: `is delayed by ${latency(amount)}` }[effect];
+    return `${label(from)} ${is_mutual ? '↔' : '→'} ${label(to)} ${what}`;
+  });
 }
 
 function linksFigure(cluster, label) {

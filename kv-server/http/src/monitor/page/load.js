@@ -8,12 +8,12 @@ function reportTable(rows, columns) {
     others.map(([heading, cell]) => h('td', { 'data-name': heading }, cell(row))))));
 }
 
-function timesTable(members) {
+function timesTable({ members, names }) {
   const trips = members.flatMap(member => member.round_trips);
   const time = stage => ({ [stage]: { count, mean_us, max_us } }) =>
     count === 0 ? '–' : [latency(mean_us), h('small', {}, `up to ${latency(max_us)}`)];
   return reportTable(members, {
-    Member: member => [member.address, member.leader && h('small', {}, 'leader')],
+    Member: member => [names[member.id] ?? member.address, member.leader && h('small', {}, 'leader')],
     Read: time('read'),
     Write: time('write'),
     Admission: time('admission'),
@@ -39,7 +39,7 @@ function loadReport(slow, { clients, prefixes }) {
       h('h2', {}, 'Times of the last minute'),
       h('p', { className: slow.verdict.cause ? 'hint bad' : 'hint' }, slow.verdict.message),
       slow.missing.map(member => h('p', { className: 'hint bad' }, `${member.address} is not included: ${member.reason}`)),
-      timesTable(slow.members)),
+      timesTable(slow)),
     section('Busiest clients', clients,
       { Client: row => [row.client, h('small', {}, row.address)], ...counts, Watches: row => number(row.watches) }),
     section('Busiest prefixes', prefixes, { Prefix: row => row.prefix, ...counts }),
