@@ -38,11 +38,11 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
         assert member_urls(rig, host) == outside
     assert member_urls(rig, "placeholder")[0] == outside[0] + inside[0]
 
-    # A scenario of its own would cost the gate another cluster.
-    recreate_under_running_clients(compose)
+    # Scenarios of their own would cost the gate further clusters. The rollback comes first: any write would begin its cut.
     for command in commands(HEADING):
         compose.type(command)
     assert (compose.files / "put.token").stat().st_uid == USER
+    recreate_under_running_clients(compose)
 
 
 def recreate_under_running_clients(compose: Compose) -> None:
