@@ -16,7 +16,7 @@ use openraft::{RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use rpc_core::endpoint::Lane;
 use rpc_core::peer::{Peer, PeerInfo};
-use rpc_core::rpc::{CallError, CallOutcome, Code, Remote, RpcError};
+use rpc_core::rpc::{CallError, CallOutcome, Code, Ctx, Remote, RpcError};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -320,7 +320,7 @@ impl Network {
         introduction: &Introduction,
         deadline: Instant,
     ) -> Result<Introduction, CallError<Denied>> {
-        let Some(incarnation) = self.return_paths.newcomer_at(address) else {
+        let Some(incarnation) = self.return_paths.caller_at(address) else {
             return self.hello(address, introduction, deadline).await;
         };
         resolver::known(&*self.resolver, &self.runtime, address, deadline).await;
@@ -447,6 +447,13 @@ impl Network {
         self.hello_back(&self.peer.remote(socket), introduction, self.runtime.now() + PROBE_TIMEOUT)
             .await
             .ok()
+    }
+
+    /// Returns whether some address is silent, while the caller of `ctx` is unknown and at no member's address.
+    pub(crate) fn may_lack_path(&self, ctx: &Ctx) -> bool {
+        !self.peer.silent_addresses().is_empty()
+            && ctx.caller.connection().is_some_and(|connection| !self.return_paths.has(connection))
+            && !self.other_addresses().values().any(|address| *address == Some(ctx.address))
     }
 
     /// Returns whether `address` is that of this node's socket.

@@ -112,10 +112,11 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
                 }
             }
         })
-        .method(method::LEVEL, move |_, ()| {
+        .method(method::LEVEL, move |ctx: Ctx, ()| {
             let lifecycle = asked.upgrade();
             async move {
                 let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
+                lifecycle.identify_caller(ctx);
                 let level = lifecycle.level_allowed();
                 let program_level =
                     Some(lifecycle.host.machine.level_max()).filter(|supported| *supported > level);

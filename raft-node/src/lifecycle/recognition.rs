@@ -36,10 +36,25 @@ impl Lifecycle {
     /// call.
     pub(crate) fn note_greeter(&self, other: &Introduction, ctx: &Ctx) {
         let Some(network) = self.network.get() else { return };
-        // An address that this node's settings do not list may be a mistake, so the newcomer must answer there.
+        // An address that this node's settings do not list may be a mistake, so a newcomer must answer there.
         let is_listed = |address: &&str| self.config.members.iter().any(|(_, listed)| listed == address);
-        let newcomer_at = other.address.as_deref().filter(|_| other.cluster.is_none()).filter(is_listed);
-        network.return_paths.note(other.name.incarnation, ctx, newcomer_at);
+        network.return_paths.note(other.name.incarnation, ctx, other.address.as_deref().filter(is_listed));
+    }
+
+    /// Asks an unknown caller who it is, if some member is silent: its connection may be the only way to that member. Followers
+    /// check their links with a call that names nobody.
+    pub(crate) fn identify_caller(self: &Arc<Self>, ctx: Ctx) {
+        let Some(network) = self.network.get().filter(|network| network.may_lack_path(&ctx)).cloned() else {
+            return;
+        };
+        let lifecycle = Arc::clone(self);
+        self.runtime.spawn("identify a caller", async move {
+            let deadline = lifecycle.runtime.now() + MEET_TIMEOUT;
+            if let Ok(other) = network.hello_back(&ctx.caller, &lifecycle.introduction(None), deadline).await
+            {
+                lifecycle.note_greeter(&other, &ctx);
+            }
+        });
     }
 
     /// Exchanges introductions with the sender of a message, before the first message of its process is

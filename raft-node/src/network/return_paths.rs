@@ -35,20 +35,23 @@ struct Caller {
     earlier: Option<u128>,
     from: SocketAddr,
     since: Instant,
-    /// Address that a node without a cluster gives as its own.
-    newcomer_at: Option<String>,
+    /// Address that the node has given as its own. One that is no member yet is found by it.
+    address: Option<String>,
 }
 
 impl ReturnPaths {
-    /// Records that the node of `incarnation` has made the call of `ctx`. `newcomer_at` is its address if it waits to become a member.
-    pub(crate) fn note(&self, incarnation: u128, ctx: &Ctx, newcomer_at: Option<&str>) {
+    /// Records that the node of `incarnation` has made the call of `ctx`. `address` is the one that it gives as its own.
+    pub(crate) fn note(&self, incarnation: u128, ctx: &Ctx, address: Option<&str>) {
         let Some(connection) = ctx.caller.connection() else { return };
         let all = &mut *self.0.lock();
-        let is_known = |it: &Caller| it.connection == connection && it.newcomer_at.as_deref() == newcomer_at;
+        let is_known = |it: &Caller| {
+            it.connection == connection && (address.is_none() || it.address.as_deref() == address)
+        };
         let known = all.by_incarnation.get(&incarnation);
         if known.is_some_and(is_known) || all.clones.contains(&ctx.client_id) {
             return;
         }
+        let address = address.or_else(|| known?.address.as_deref()).map(str::to_owned);
         let earlier = match known {
             Some(known) if known.process == ctx.client_id => known.earlier,
             Some(&Caller { process, earlier, .. }) if earlier == Some(ctx.client_id) => {
@@ -69,7 +72,7 @@ impl ReturnPaths {
             earlier,
             from: ctx.address,
             since: ctx.runtime.now(),
-            newcomer_at: newcomer_at.map(str::to_owned),
+            address,
         };
         callers.insert(incarnation, caller);
     }
@@ -79,11 +82,16 @@ impl ReturnPaths {
         self.0.lock().add_clone(process);
     }
 
-    /// Returns the incarnation of the latest node that waits to become a member at `address`.
-    pub(super) fn newcomer_at(&self, address: &str) -> Option<u128> {
+    /// Returns the incarnation of the latest node that has given `address` as its own.
+    pub(super) fn caller_at(&self, address: &str) -> Option<u128> {
         let callers = &self.0.lock().by_incarnation;
-        let there = callers.iter().filter(|(_, caller)| caller.newcomer_at.as_deref() == Some(address));
+        let there = callers.iter().filter(|(_, caller)| caller.address.as_deref() == Some(address));
         there.max_by_key(|(_, caller)| caller.since).map(|(incarnation, _)| *incarnation)
+    }
+
+    /// Returns whether it is known which node has opened `connection`.
+    pub(super) fn has(&self, connection: ConnId) -> bool {
+        self.0.lock().by_incarnation.values().any(|caller| caller.connection == connection)
     }
 
     /// Returns the latest connection of the node of `incarnation`.
