@@ -42,7 +42,7 @@ use self::io::input::{Endpoints, Trimmed};
 use self::io::{input, log, output};
 use self::keys::{batch, cas, delete, du, get, history, incr, list, put, resolve, txn};
 use self::locks::{elect, lease, lock};
-use self::transfer::{export, import, revert};
+use self::transfer::{copy, export, import, revert};
 use self::users::{auth, role, user};
 use self::watches::{audit, watch};
 
@@ -85,7 +85,7 @@ struct Global {
     )]
     key_file: Option<PathBuf>,
     /// Time for the whole command, as in 500ms, 5s or 1h30m [default: 5s; snapshot 10m, key wait 5m, follow switch 2m,
-    /// member and leader 60s, wait 30s, each write of import and revert 15s, health, admin, top, slow, key status
+    /// member and leader 60s, wait 30s, each write of cp, mv, import and revert 15s, health, admin, top, slow, key status
     /// and key update 2s, status and trace 1s; lock and elect wait without a limit]
     #[arg(
         long,
@@ -172,6 +172,10 @@ enum Remote {
     Incr(incr::Incr),
     Txn(txn::Txn),
     Batch(batch::Batch),
+    #[command(alias = "copy")]
+    Cp(copy::Cp),
+    #[command(aliases = ["move", "rename"])]
+    Mv(copy::Mv),
     Import(import::Import),
     Export(export::Export),
     Revert(revert::Revert),
@@ -217,7 +221,21 @@ pub(crate) fn main() -> ! {
 }
 
 fn run_command() -> Exit {
-    let Arguments { global, command } = environment::parse();
+    let (exit, is_export_to_stdout) = match environment::parse() {
+        Ok(arguments) => {
+            let is_export_to_stdout = matches!(&arguments.command, Command::Remote(Remote::Export(export)) if export.is_to_stdout());
+            (run_parsed(arguments), is_export_to_stdout)
+        }
+        Err(exit) => (exit, environment::was_meant_as("export")),
+    };
+    // It is done here, because an export can fail before it begins, or be ended by a signal.
+    if is_export_to_stdout && exit != Exit::Done {
+        export::mark_failure();
+    }
+    exit
+}
+
+fn run_parsed(Arguments { global, command }: Arguments) -> Exit {
     log::start(global.quiet, global.verbose);
     match command {
         Command::Remote(command) => connect(global, command),
@@ -334,6 +352,8 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Incr(incr) => incr.run(context).await,
         Remote::Txn(txn) => txn.run(context).await,
         Remote::Batch(batch) => batch.run(context).await,
+        Remote::Cp(cp) => cp.run(context).await,
+        Remote::Mv(mv) => mv.run(context).await,
         Remote::Import(import) => import.run(context).await,
         Remote::Export(export) => export.run(context).await,
         Remote::Revert(revert) => revert.run(context).await,

@@ -13,7 +13,7 @@ use kv_client::api::{
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 
-use crate::support::command::{Real, interrupted};
+use crate::support::command::{Ended, Real, interrupted};
 use crate::support::import_commands::{env_file, set};
 use crate::support::played::Manner;
 
@@ -24,6 +24,12 @@ fn values(real: &Real) -> BTreeMap<Bytes, Bytes> {
 
 fn lease_of(real: &Real, key: &str) -> Option<u64> {
     real.table.lock().keyspace.present[key.as_bytes()].lease
+}
+
+/// Checks that an export to stdout has printed nothing but the mark of its failure.
+fn refused_export(ended: Ended, part: &str) {
+    assert_eq!(ended.text(), "\0) the export has failed, and this output is incomplete\n");
+    Ended { stdout: Vec::new(), ..ended }.says(2, part);
 }
 
 #[tokio::test]
@@ -63,7 +69,7 @@ async fn export_then_import_gives_the_same_bytes() {
         assert_eq!(values(&copy), values(&source), "{name}");
     }
     source.run(&["export", "--file", &path("keys.json")]).await.says(2, "the value of `app/a/b` is not text");
-    source.run(&["export", "--format", "env"]).await.says(2, "not the name of a variable");
+    refused_export(source.run(&["export", "--format", "env"]).await, "not the name of a variable");
     source.run(&["export", "--file", &path("keys")]).await.says(1, "--force replaces it");
     source.run(&["export", "--file", &path("files")]).await.says(1, "exists already");
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 4);
@@ -86,7 +92,10 @@ async fn no_lease_is_lost_silently() {
     let source = Real::start_with_history();
     set(&source, "lock", Some(b"x"), Some(0x1f));
     set(&source, "plain", Some(b"y"), None);
-    source.run(&["export", "--format", "csv"]).await.says(2, "a lease would be lost (1 key, first `lock`)");
+    refused_export(
+        source.run(&["export", "--format", "csv"]).await,
+        "a lease would be lost (1 key, first `lock`)",
+    );
     let skipped = source.run(&["export", "--format", "csv", "--leased", "skip"]).await;
     assert_eq!(skipped.text(), "key,value\nplain,y\n");
     for arguments in [&["export"][..], &["export", "--format", "etcd"], &["list", "--output", "json"]] {
@@ -199,4 +208,89 @@ async fn revert_reads_a_backup_at_a_time() {
     done.says(0, "back to revision 50 (from the backup): 1 to create, 1 to change, 1 to delete");
     assert_eq!(real.run(&["list", "--values"]).await.text(), "a\told\nc\told\n");
     real.run(&["revert", "", "--to", "7", "--yes"]).await.says(5, "the backups begin at revision 50");
+}
+
+#[tokio::test]
+async fn import_makes_a_prefix_equal_to_its_input() {
+    let real = Real::start_with_history();
+    for key in ["app/gone", "app/same", "apple"] {
+        set(&real, key, Some(b"1"), None);
+    }
+    let before: u64 = set(&real, "app/lock", Some(b""), Some(1)).parse().unwrap();
+    let file = "same=1\nnew=2\n";
+    real.run_with(&["import", "--delete"], file).await.says(2, "every key of the store");
+    real.run_with(&["import", "--delete", "--prefix", "app"], file).await.says(2, "end the prefix with `/`");
+    real.run_with(&["import", "--delete", "--prefix", "app/"], "").await.says(2, "stdin has no keys");
+    let dry = real.run_with(&["import", "--delete", "--prefix", "app/", "--dry-run"], file).await;
+    assert_eq!(dry.text(), "create\tapp/new\t2\ndelete\tapp/gone\ndelete\tapp/lock\n");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    real.run_with(&["import", "--delete", "--prefix", "app/", "--leased", "skip"], file).await.says(0, "");
+    assert_eq!(real.table.keys(), ["app/lock", "app/new", "app/same", "apple"]);
+    assert!(real.table.lock().keyspace.present[&b"app/same"[..]].modified < before);
+    real.run_with(&["import", "--delete", "--prefix", "app/", "--force"], "").await.says(0, "");
+    assert_eq!(real.table.keys(), ["apple"]);
+}
+
+#[tokio::test]
+async fn import_refuses_the_output_of_a_failed_export() {
+    let real = Real::start_with_history();
+    real.run_with(&["import"], env_file(5)).await.says(0, "");
+    let mut outputs = vec![
+        real.run(&["export", "--format", "unknown"]).await.stdout,
+        real.run(&["export", "--rev", "999999", "--format", "env"]).await.stdout,
+    ];
+    for signal in ["-TERM", "-KILL"] {
+        real.table.lock().calls.clear();
+        real.table.set(1, Manner::SwallowSecond("read"));
+        let child = real.begin(&["export"]);
+        real.until(|table| table.calls(1, "read") >= 2).await;
+        outputs.push(interrupted(child, signal).await.stdout);
+    }
+    real.table.heal();
+    for output in outputs {
+        real.run_with(&["import", "--prefix", "copy/"], output).await.says(2, "nothing was written");
+    }
+}
+
+#[tokio::test]
+async fn consuls_entry_for_a_folder_survives_a_new_prefix() {
+    let real = Real::start_with_history();
+    for (key, value) in [("qa/", ""), ("qa/db/", ""), ("qa/db/host", "db1")] {
+        set(&real, key, Some(value.as_bytes()), None);
+    }
+    let stripped = real.run(&["export", "qa/", "--strip-prefix"]).await.stdout;
+    let copy = Real::start_with_history();
+    copy.run_with(&["import", "--prefix", "test/"], &stripped).await.says(0, "");
+    copy.run_with(&["import"], &stripped).await.says(0, "");
+    assert_eq!(copy.table.keys(), ["db/", "db/host", "test/", "test/db/", "test/db/host"]);
+    assert_eq!(real.run(&["export", "qa/", "--strip-prefix", "--env-names"]).await.text(), "DB_HOST=db1\n");
+}
+
+#[tokio::test]
+async fn a_shell_reads_exported_variables_exactly() {
+    let real = Real::start_with_history();
+    let value = b"it's \"$(exit 1)\" `exit 2` \\ !x\r\n\xff\x01\n";
+    set(&real, "app/db/host", Some(value), None);
+    set(&real, "app/2nd-try", Some(b"$HOME; exit 3"), None);
+    let export = ["export", "app/", "--strip-prefix", "--env-names"];
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("app.env"), real.run(&export).await.stdout).unwrap();
+    for shell in ["sh", "bash"] {
+        let mut reader = tokio::process::Command::new(shell);
+        reader.args(["-c", r#". ./app.env; printf %s "$DB_HOST$_2ND_TRY""#]).current_dir(folder.path());
+        assert_eq!(reader.output().await.unwrap().stdout, [&value[..], b"$HOME; exit 3"].concat(), "{shell}");
+    }
+
+    set(&real, "app/db.host", Some(b""), None);
+    refused_export(real.run(&export).await, "`db.host` and `db/host` would both set DB_HOST");
+    set(&real, "bash/RANDOM", Some(b"a[$(exit)]"), None);
+    refused_export(
+        real.run(&["export", "bash/", "--strip-prefix", "--env-names"]).await,
+        "belongs to the shell",
+    );
+    refused_export(
+        real.run(&["export", "bash/", "--strip-prefix", "--format", "env"]).await,
+        "bash would evaluate",
+    );
 }

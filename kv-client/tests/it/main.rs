@@ -9,6 +9,8 @@ mod chaos;
 mod command;
 mod connect;
 #[cfg(feature = "cli")]
+mod copy_commands;
+#[cfg(feature = "cli")]
 mod flow_commands;
 mod flows;
 #[cfg(feature = "cli")]

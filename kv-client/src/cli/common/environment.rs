@@ -3,7 +3,6 @@
 use std::env;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
-use std::process;
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -16,8 +15,8 @@ use crate::cli::usage::overview::with_overview;
 use crate::cli::{Arguments, Command, Exit};
 
 /// Parses the command line, and the environment and the settings file for missing flags. An empty variable counts
-/// as not set. Wrong usage ends the process.
-pub(crate) fn parse() -> Arguments {
+/// as not set. Returns the exit if the command line was wrong, or asked for help.
+pub(crate) fn parse() -> Result<Arguments, Exit> {
     let mut command = Arguments::command();
     let flags = command.get_arguments().filter_map(|flag| {
         let value = flag.get_env().and_then(env::var_os)?;
@@ -28,10 +27,9 @@ pub(crate) fn parse() -> Arguments {
             Value::Empty => command = command.mut_arg(id, |flag| flag.env(Resettable::Reset)),
             Value::Quoted => {
                 let name = name.display();
-                let exit = Exit::Usage.because(format_args!(
+                return Err(Exit::Usage.because(format_args!(
                     "the value of {name} begins with a quote; write it without quotes (`docker --env-file` keeps them)"
-                ));
-                process::exit(exit.code());
+                )));
             }
             Value::Plain => {}
         }
@@ -52,27 +50,32 @@ pub(crate) fn parse() -> Arguments {
         }
     });
     let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
-    let (mut arguments, matches) = parsed.unwrap_or_else(|error| {
+    let (mut arguments, matches) = parsed.map_err(|error: clap::Error| {
         // A closed stdout or stderr does not change the exit code.
         let _ = error.print();
         if let Some(name) = variable_of(&error, &command) {
             output::note(format_args!("the value comes from the environment variable {name}"));
         }
-        process::exit(error.exit_code())
-    });
+        if error.use_stderr() { Exit::Usage } else { Exit::Done }
+    })?;
     if let Some(lookalike) = Lookalike::find(&command, &matches, &words) {
         // Scripts may rely on passing any text. Stdin does not tell them from people, who also pipe values in.
         if io::stderr().is_terminal() {
-            process::exit(Exit::Usage.because(lookalike.refusal()).code());
+            return Err(Exit::Usage.because(lookalike.refusal()));
         }
         output::note(lookalike.warning());
     }
-    if matches!(arguments.command, Command::Remote(_))
-        && let Err(exit) = settings::apply(&mut arguments.global, &matches)
-    {
-        process::exit(exit.code());
+    if matches!(arguments.command, Command::Remote(_)) {
+        settings::apply(&mut arguments.global, &matches)?;
     }
-    arguments
+    Ok(arguments)
+}
+
+/// Returns whether a command line that could not be parsed was meant to run this command.
+pub(crate) fn was_meant_as(name: &str) -> bool {
+    let program = Arguments::command();
+    let command = env::args_os().skip(1).find_map(|word| program.find_subcommand(word));
+    command.is_some_and(|command| command.get_name() == name)
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,9 @@
-//! Changes of many keys, in as many transactions as they need, for `import` and `revert`.
+//! Changes of many keys, in as many transactions as they need, for `import`, `revert`, `cp` and `mv`.
 //!
 //! Each key is changed once, so the transactions can be sent at the same time. After the first one that fails, no
 //! more are sent, and the [`Account`] tells the outcome for every key.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -10,29 +11,17 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
-use kv_client::api::{
-    Attach, Condition, Expect, Operation, TXN_KEYS_MAX, TXN_SIZE_MAX, Test, Transaction, WriteOp,
-};
-use kv_client::{Client, Outcome, Reason, Token, terminal};
+use kv_client::api::{Expect, KvError, Operation, Performed, TXN_SIZE_MAX, Transaction, WriteOp};
+use kv_client::{Client, CommitOutcome, Outcome, Reason, Token, terminal};
+use rpc_core::runtime::Instant;
 use serde::Serialize;
 
+use super::change::{self, Change};
 use crate::cli::common::context::Context;
 use crate::cli::common::write::WriteResult;
 use crate::cli::io::output::{json, print_while_read};
 use crate::cli::keys::get::PairObject;
 use crate::cli::{Exit, Format};
-
-/// Change of one key.
-#[derive(Clone, Debug)]
-pub(crate) struct Change {
-    pub(crate) key: Bytes,
-    /// New value; `None` deletes the key.
-    pub(crate) value: Option<Bytes>,
-    /// The key keeps its lease, if it has one.
-    pub(crate) keeps_lease: bool,
-    /// The change is made only if the key was last written at this revision; 0 if it must not exist.
-    pub(crate) if_modified: Option<u64>,
-}
 
 /// Outcomes of the changes.
 #[derive(Debug, Default)]
@@ -82,12 +71,17 @@ pub(crate) fn refuse_token_file(context: &Context) -> Result<(), Exit> {
     }
 }
 
-/// Makes the changes. `advice` tells the user how to continue if a signal ends the command.
-pub(crate) async fn apply(changes: &[Change], advice: &str, context: &Context) -> Account {
+/// Makes the changes. `verb` labels the progress bar, and `advice` tells the user how to continue if a signal ends the command.
+pub(crate) async fn apply(
+    changes: &[Change],
+    verb: &'static str,
+    advice: &str,
+    context: &Context,
+) -> Account {
     let client = context.client_with_default(TIMEOUT_DEFAULT);
-    let bar = progress_bar("writing", Some(changes.len()), context);
+    let bar = progress_bar(verb, Some(changes.len()), context);
     let mut account = Account { total: changes.len(), ..Account::default() };
-    let size_max = if fits(changes, TXN_SIZE_MAX) == changes.len() { TXN_SIZE_MAX } else { PART_SIZE };
+    let size_max = if fits_in_one(changes) { TXN_SIZE_MAX } else { PART_SIZE };
     let mut unsent = changes;
     let mut in_flight = FuturesUnordered::new();
     let mut in_flight_count = 0;
@@ -95,7 +89,7 @@ pub(crate) async fn apply(changes: &[Change], advice: &str, context: &Context) -
         // The first transaction goes alone, so that a cluster that takes no writes leaves only one in doubt.
         let window = if account.committed == 0 { 1 } else { IN_FLIGHT_MAX };
         while !unsent.is_empty() && in_flight.len() < window && !account.has_failed() {
-            let (part, rest) = unsent.split_at(fits(unsent, size_max).max(1));
+            let (part, rest) = unsent.split_at(next_part(unsent, size_max));
             in_flight.push(send(part, &client, context));
             in_flight_count += part.len();
             unsent = rest;
@@ -115,14 +109,44 @@ pub(crate) async fn apply(changes: &[Change], advice: &str, context: &Context) -
     account
 }
 
-/// Returns how many of the first changes fit in a transaction of `size_max` bytes.
-fn fits(changes: &[Change], size_max: usize) -> usize {
-    let mut size = 0;
-    let fitting = changes.iter().take(TXN_KEYS_MAX).take_while(|change| {
-        size += change.size();
-        size <= size_max
-    });
-    fitting.count()
+/// Returns the size of the next transaction among several. It has one deadline at most, since it grants one lease.
+fn next_part(unsent: &[Change], size_max: usize) -> usize {
+    let fitting = &unsent[..change::fitting(unsent, size_max)];
+    let deadline = fitting.iter().find_map(Change::deadline);
+    let is_alike = |change: &&Change| change.deadline().is_none() || change.deadline() == deadline;
+    fitting.iter().take_while(is_alike).count().max(1)
+}
+
+/// Returns whether [`send_together`] can make these changes.
+pub(crate) fn fits_in_one(changes: &[Change]) -> bool {
+    changes.len() == 1 || change::fitting(changes, TXN_SIZE_MAX) == changes.len()
+}
+
+/// Makes all changes or none. Returns `None` if there are none.
+pub(crate) async fn send_together(changes: &[Change], context: &Context) -> Option<Outcome> {
+    if changes.is_empty() {
+        return None;
+    }
+    let client = context.client_with_default(TIMEOUT_DEFAULT);
+    // The transaction grants the lease for the latest deadline itself. A lease that we lose track of expires.
+    let mut deadlines: BTreeSet<Instant> = changes.iter().filter_map(Change::deadline).collect();
+    deadlines.pop_last();
+    let mut granted = BTreeMap::new();
+    for end in deadlines {
+        let grant_ms = Some(change::ttl_ms(end, context.runtime.now()));
+        match client.commit(Transaction { grant_ms, ..Transaction::default() }).await {
+            CommitOutcome::Committed(Performed { lease: Some(lease), .. }) => granted.insert(end, lease),
+            CommitOutcome::NotCommitted(reason) => return Some(Outcome::NotCommitted(reason)),
+            // Whatever became of the lease, no key was sent.
+            _ => return Some(Outcome::NotCommitted(Reason::Refused(KvError::Deadline.into()))),
+        };
+    }
+    let outcome = send_once(&changes.iter().collect::<Vec<_>>(), &granted, &client, context).await;
+    if matches!(outcome, Outcome::NotCommitted(_)) && !granted.is_empty() {
+        let then = granted.into_values().map(|lease| Operation::Revoke { lease }).collect();
+        let _ = client.commit(Transaction { then, ..Transaction::default() }).await;
+    }
+    Some(outcome)
 }
 
 /// Sends a transaction. A change whose condition fails is taken out, and the others are sent again.
@@ -130,12 +154,13 @@ async fn send(part: &[Change], client: &Client, context: &Context) -> Sent {
     let mut changes: Vec<_> = part.iter().collect();
     let mut conflicts = Vec::new();
     while !changes.is_empty() {
-        let outcome = send_once(&changes, client, context).await;
+        let outcome = send_once(&changes, &BTreeMap::new(), client, context).await;
         let conflict = match outcome {
             Outcome::NotCommitted(Reason::ConditionFailed { number, .. }) => {
-                let indexes = (0..changes.len()).filter(|index| changes[*index].if_modified.is_some());
+                let owners =
+                    changes.iter().enumerate().flat_map(|(index, it)| it.conditions().map(move |_| index));
                 // Conditions are numbered from 1. That of a `cas` has no number.
-                (1..).zip(indexes).find(|(counted, _)| *counted == number.unwrap_or(1))
+                (1..).zip(owners).find(|(counted, _)| *counted == number.unwrap_or(1))
             }
             _ => None,
         };
@@ -147,7 +172,12 @@ async fn send(part: &[Change], client: &Client, context: &Context) -> Sent {
     Sent { count: 0, outcome: None, conflicts }
 }
 
-async fn send_once(changes: &[&Change], client: &Client, context: &Context) -> Outcome {
+async fn send_once(
+    changes: &[&Change],
+    granted: &BTreeMap<Instant, u64>,
+    client: &Client,
+    context: &Context,
+) -> Outcome {
     let write = match client.begin().await {
         Ok(write) => write,
         Err(refusal) => return Outcome::NotCommitted(Reason::Refused(refusal)),
@@ -164,36 +194,23 @@ async fn send_once(changes: &[&Change], client: &Client, context: &Context) -> O
         };
         return context.send(write, op).await;
     }
-    let mut transaction = Transaction::default();
-    for Change { key, value, keeps_lease, if_modified } in changes {
-        if let Some(revision) = if_modified {
-            transaction.when.push(Condition::equal(key.clone(), Test::Modified(*revision)));
-        }
-        let lease = if *keeps_lease { Attach::Keep } else { Attach::None };
-        transaction.then.push(match value {
-            Some(value) => Operation::put_with(key.clone(), value.clone(), lease),
-            None => Operation::delete(key.clone()),
-        });
-    }
-    WriteResult::from(context.commit(write, transaction).await).outcome
-}
-
-impl Change {
-    /// Returns whether the change needs a plain put, which cannot keep a lease. A transaction has no room for the
-    /// largest values together with their key.
-    pub(crate) fn is_too_large_for_transaction(&self) -> bool {
-        self.size() > TXN_SIZE_MAX
-    }
-
-    /// Returns the bytes that the change counts in a transaction.
-    fn size(&self) -> usize {
-        let condition = if self.if_modified.is_some() { self.key.len() } else { 0 };
-        // A delete has both ends of a range.
-        condition + self.key.len() + self.value.as_ref().map_or(self.key.len() + 1, Bytes::len)
-    }
+    let transaction = change::transaction(changes, granted, context.runtime.now());
+    let outcome = match transaction.grant_ms {
+        // The new lease ends with the last of its keys.
+        Some(_) => context.commit_bound(write, transaction).await,
+        None => context.commit(write, transaction).await,
+    };
+    WriteResult::from(outcome).outcome
 }
 
 impl Account {
+    /// Returns the account of `count` keys that were all in one transaction, or needed none.
+    pub(crate) fn of_one_transaction(count: usize, outcome: Option<Outcome>) -> Self {
+        let mut account = Self { total: if outcome.is_some() { count } else { 0 }, ..Self::default() };
+        account.add(Sent { count, outcome, conflicts: Vec::new() });
+        account
+    }
+
     fn add(&mut self, sent: Sent) {
         self.conflicts.extend(sent.conflicts);
         match sent.outcome {
@@ -254,9 +271,9 @@ impl Account {
         )
     }
 
-    /// Returns the JSON. If `is_conflict_failure`, a conflict makes the outcome *not committed*.
-    pub(crate) fn object(&self, is_conflict_failure: bool) -> AccountObject {
-        let conflict = (is_conflict_failure && !self.conflicts.is_empty()).then_some("condition_failed");
+    /// Returns the JSON. With `has_failed_condition`, the outcome is *not committed*.
+    pub(crate) fn object(&self, has_failed_condition: bool) -> AccountObject {
+        let conflict = has_failed_condition.then_some("condition_failed");
         let reason = self.failure.as_ref().map(Reason::code).or(conflict);
         let tokens: Vec<_> = self.tokens.iter().map(Token::to_string).collect();
         let outcome = match reason {

@@ -1,5 +1,6 @@
 //! `export [PREFIX]`
 
+mod stream;
 mod target;
 
 use std::ffi::OsString;
@@ -15,9 +16,11 @@ use kv_client::Refusal;
 use kv_client::api::{At, Consistency, Item, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted};
 use serde::Serialize;
 
+use self::stream::Lines;
+pub(crate) use self::stream::mark_failure;
 use self::target::{Kind, Target};
 use super::bulk::{self, counted};
-use super::formats::{self, FileFormat, Pair, folder, quoted};
+use super::formats::{self, FileFormat, Pair, folder, quoted, variables};
 use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
@@ -25,10 +28,10 @@ use crate::cli::io::output::{json, note, print_line, print_while_read};
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
-/// Write keys and values to a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
+/// Write keys and values to a file or directory: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
 ///
 /// All keys are of one revision. `import` reads exactly the same keys and values back; a format that cannot hold one
-/// of them is refused.
+/// of them is refused. If an export to stdout fails, its output ends in a way that `import` refuses.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Only keys that begin with PREFIX; all keys if omitted
@@ -37,7 +40,7 @@ pub(crate) struct Export {
     /// The same as PREFIX
     #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix", allow_hyphen_values = true)]
     prefix_flag: Option<OsString>,
-    /// File to write, or a folder if it ends with `/`. It appears only when it is complete [default: stdout]
+    /// File to write, or a directory if it ends with `/`. It appears only when it is complete [default: stdout]
     #[arg(short, long)]
     file: Option<PathBuf>,
     /// Format to write [default: from the name of the file, else jsonl]
@@ -46,6 +49,9 @@ pub(crate) struct Export {
     /// Write the keys without PREFIX
     #[arg(long)]
     strip_prefix: bool,
+    /// Write environment variables that a shell can source: db/host becomes DB_HOST. Implies `--format env`
+    #[arg(long)]
+    env_names: bool,
     /// Replace the file if it exists
     #[arg(long, requires = "file")]
     force: bool,
@@ -107,6 +113,9 @@ impl Export {
 
     async fn export(&self, context: &Context) -> Result<Exported, Failed> {
         let format = self.file_format();
+        if self.env_names && format != FileFormat::Env {
+            return Err(Failed::Usage("--env-names is for the format env only"));
+        }
         let target = self.create_target(format, context)?;
         let unfinished = if target.is_some() { "no file was written" } else { "the export is not complete" };
         context.set_unfinished(unfinished.to_owned());
@@ -117,6 +126,7 @@ impl Export {
         let is_shown = target.is_some() || !io::IsTerminal::is_terminal(&io::stdout());
         let bar = if is_shown { bulk::progress_bar("reading", None, context) } else { ProgressBar::hidden() };
         let mut pairs = Vec::new();
+        let mut lines = Lines::default();
         let mut next = Some(ReadRequest {
             keys: KeyRange::of_prefix(self.prefix()),
             at: self.rev.map(|revision| At { cluster: None, revision }),
@@ -129,15 +139,17 @@ impl Export {
             next = request.next(&page);
             exported.rev = page.revision;
             bar.inc(page.count);
-            let mut read = self.pairs(page.items)?;
+            let mut read = self.pairs(page.items, format)?;
             exported.skipped += self.leased.map_or(0, |leased| leased.apply(&mut read));
             exported.leased += read.iter().filter(|pair| pair.lease.is_some()).count();
             exported.keys += read.len();
             // JSON lines hold any key, so they need not wait until all keys are known.
-            if format == FileFormat::Jsonl {
-                self.write(format, &read, exported.rev, target.as_ref())?;
-            } else {
-                pairs.append(&mut read);
+            match (format, &target) {
+                (FileFormat::Jsonl, Some(_)) => self.write(format, &read, exported.rev, target.as_ref())?,
+                (FileFormat::Jsonl, None) => {
+                    printed(lines.write(&self.encode(format, &read, exported.rev)?))?
+                }
+                _ => pairs.append(&mut read),
             }
         }
         drop(bar);
@@ -149,6 +161,7 @@ impl Export {
             Some(target) if format == FileFormat::Folder => {
                 self.write_folder(&pairs, target, context).await?
             }
+            None if format == FileFormat::Jsonl => printed(lines.finish())?,
             _ => self.write(format, &pairs, exported.rev, target.as_ref())?,
         }
         if let Some(target) = target {
@@ -160,14 +173,14 @@ impl Export {
     fn create_target(&self, format: FileFormat, context: &Context) -> Result<Option<Target>, Failed> {
         let kind = match format {
             FileFormat::Folder if self.force => {
-                return Err(Failed::Usage("--force does not replace a folder"));
+                return Err(Failed::Usage("--force does not replace a directory"));
             }
             FileFormat::Folder => Kind::Folder,
             _ if self.force => Kind::AnyFile,
             _ => Kind::NewFile,
         };
         match self.path() {
-            None if kind == Kind::Folder => Err(Failed::Usage("name the folder with --file")),
+            None if kind == Kind::Folder => Err(Failed::Usage("name the directory with --file")),
             None => Ok(None),
             Some(path) => match Target::create(path, kind, context.runtime.random_u64()) {
                 Ok(target) => Ok(Some(target)),
@@ -176,22 +189,26 @@ impl Export {
         }
     }
 
-    fn pairs(&self, items: Vec<Item>) -> Result<Vec<Pair>, Failed> {
+    fn pairs(&self, items: Vec<Item>, format: FileFormat) -> Result<Vec<Pair>, Failed> {
         let stripped_size = if self.strip_prefix { self.prefix().len() } else { 0 };
         let mut pairs = Vec::with_capacity(items.len());
         for Item { key, value, lease, .. } in items {
-            if key.len() <= stripped_size {
+            let value = value.unwrap_or_default();
+            // Consul keeps a folder as a key without a value. That of the prefix itself is left without a name, which only
+            // JSON lines can hold, and `import --prefix` names it again.
+            let is_folder = key.ends_with(b"/") && value.is_empty();
+            let is_nameless = key.len() <= stripped_size;
+            let has_no_folders = self.env_names || (self.strip_prefix && format == FileFormat::Folder);
+            if is_folder && (has_no_folders || (is_nameless && format != FileFormat::Jsonl)) {
+                continue;
+            }
+            if is_nameless && !is_folder {
                 return Err(Failed::Lossy(format!(
                     "--strip-prefix leaves nothing of the key {}",
                     quoted(key)
                 )));
             }
-            pairs.push(Pair {
-                key: key.slice(stripped_size..),
-                value: value.unwrap_or_default(),
-                lease,
-                line: 0,
-            });
+            pairs.push(Pair { key: key.slice(stripped_size..), value, lease, line: 0 });
         }
         Ok(pairs)
     }
@@ -203,12 +220,18 @@ impl Export {
         revision: u64,
         to: Option<&Target>,
     ) -> Result<(), Failed> {
-        let bytes = formats::write(format, pairs, revision).map_err(|error| lossy(format, &error))?;
+        let bytes = self.encode(format, pairs, revision)?;
         match to {
             Some(target) => target.file().write_all(&bytes).map_err(|error| self.file_error(error)),
-            None if print_while_read(&bytes).map_err(Failed::Stdout)? => Ok(()),
-            None => Err(Failed::Stdout(Exit::Done)),
+            None => printed(print_while_read(&bytes)),
         }
+    }
+
+    fn encode(&self, format: FileFormat, pairs: &[Pair], revision: u64) -> Result<Vec<u8>, Failed> {
+        if self.env_names {
+            return variables::write(pairs).map_err(|error| Failed::Lossy(format!("{error:#}")));
+        }
+        formats::write(format, pairs, revision).map_err(|error| lossy(format, &error))
     }
 
     async fn write_folder(&self, pairs: &[Pair], target: &Target, context: &Context) -> Result<(), Failed> {
@@ -267,11 +290,17 @@ impl Export {
             let is_folder = path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir();
             if is_folder { Some(FileFormat::Folder) } else { FileFormat::of_name(path) }
         });
-        self.format.or(named).unwrap_or(FileFormat::Jsonl)
+        let implied = if self.env_names { Some(FileFormat::Env) } else { named };
+        self.format.or(implied).unwrap_or(FileFormat::Jsonl)
     }
 
     fn prefix(&self) -> Bytes {
         self.prefix.clone().or_else(|| self.prefix_flag.clone()).map(input::bytes).unwrap_or_default()
+    }
+
+    /// Returns whether the keys go to stdout.
+    pub(crate) fn is_to_stdout(&self) -> bool {
+        self.path().is_none()
     }
 
     /// Returns the file or folder; `None` for stdout.
@@ -282,6 +311,11 @@ impl Export {
     fn file_error(&self, error: impl fmt::Display) -> Failed {
         Failed::File(format!("{}: {error}", self.path().unwrap_or_else(|| Path::new("-")).display()))
     }
+}
+
+/// Ends the export if stdout has failed, or its reader needs no more.
+fn printed(is_read: Result<bool, Exit>) -> Result<(), Failed> {
+    if is_read.map_err(Failed::Stdout)? { Ok(()) } else { Err(Failed::Stdout(Exit::Done)) }
 }
 
 fn lossy(format: FileFormat, error: &anyhow::Error) -> Failed {

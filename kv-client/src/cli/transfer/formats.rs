@@ -21,6 +21,7 @@ mod tests;
 mod text;
 mod toml;
 mod tree;
+pub(crate) mod variables;
 mod yaml;
 
 use std::path::Path;
@@ -51,6 +52,7 @@ pub(crate) struct Options {
 
 /// Reads the bytes of a file. Errors name the line.
 pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Result<(FileFormat, Content)> {
+    ensure!(!bytes.ends_with(FAILURE_MARK.as_bytes()), "it comes from an export that has failed");
     let mut budget = options.budget;
     let text = text::decode(bytes, options.encoding, &mut budget)?;
     let (format, mut content) = match parse(path, &text, options, budget) {
@@ -66,6 +68,9 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
     Ok((format, content))
 }
 
+/// End of the output of an export that has failed. No format allows the NUL byte, so every version of `import` refuses
+/// it. To a shell, which drops that byte, the rest is a syntax error.
+pub(crate) const FAILURE_MARK: &str = "\0) the export has failed, and this output is incomplete\n";
 const ARTIFACT_NOTES_MAX: usize = 3;
 
 /// Returns a note if a key or value is valid, but probably not what its author sees.
@@ -117,7 +122,7 @@ fn parse(
         FileFormat::Csv => csv::read(text, columns, &mut content)?,
         FileFormat::Consul => consul::read(text, &mut content)?,
         FileFormat::Etcd => etcd::read(text, is_named, &mut content)?,
-        FileFormat::Folder => bail!("it is not a folder"),
+        FileFormat::Folder => bail!("it is not a directory"),
     }
     Ok((format, content))
 }
@@ -137,6 +142,6 @@ pub(crate) fn write(format: FileFormat, pairs: &[Pair], revision: u64) -> anyhow
         FileFormat::Csv => csv::write(pairs),
         FileFormat::Consul => consul::write(pairs),
         FileFormat::Etcd => etcd::write(pairs, revision),
-        FileFormat::Folder => bail!("a folder is not a single file"),
+        FileFormat::Folder => bail!("a directory is not a single file"),
     }
 }

@@ -1,5 +1,7 @@
 //! `import [FILE]`
 
+mod surplus;
+
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
@@ -9,30 +11,31 @@ use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use kv_client::api::{
-    Consistency, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted, check_key, check_value,
-};
+use kv_client::api::{Item, KvError, check_key, check_value};
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
 
-use super::bulk::{self, Account, AccountObject, Change, KeyLine, counted};
+use self::surplus::Surplus;
+use super::bulk::{self, Account, AccountObject, KeyLine, counted};
+use super::change::{Change, Expiry};
 use super::formats::{
     self, Budget, Columns, Content, Encoding, FileFormat, Options, Pair, SIZE_MAX, TooLarge, folder, quoted,
 };
 use super::leased::{self, Leased};
+use super::lookup;
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
 use crate::cli::io::input;
 use crate::cli::io::output::{note, print_json, print_line};
 use crate::cli::{Exit, Format};
 
-/// Put the keys of a file or folder: JSON, YAML, TOML, .properties, .env, CSV, or an export of this store, Consul or etcd
+/// Put the keys of a file or directory: JSON, YAML, TOML, .properties, .env, CSV, or an export of this store, Consul or etcd
 ///
 /// The whole file is checked first, so a file with a mistake writes nothing. Keys that have their value already
-/// are not written again, and no key is deleted. If the command ends early, the same command continues.
+/// are not written again, and only --delete deletes keys. If the command ends early, the same command continues.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// File or folder; `-` reads stdin
+    /// File or directory; `-` reads stdin
     #[arg(default_value = "-")]
     file: PathBuf,
     /// Format of the file [default: detected from its name and content]
@@ -44,6 +47,12 @@ pub(crate) struct Import {
     /// Remove this from the beginning of each key first
     #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
     strip_prefix: Option<OsString>,
+    /// Also delete the keys below --prefix that the input does not have. With `--leased skip`, keys with a lease stay
+    #[arg(long)]
+    delete: bool,
+    /// Let --delete work with an empty input, or without a prefix that ends in a separator such as `/`
+    #[arg(long, requires = "delete")]
+    force: bool,
     /// Print what would change, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -86,7 +95,7 @@ enum Found {
 #[derive(Debug)]
 struct Plan {
     changes: Vec<Change>,
-    /// Word for each change: `create`, `change` or `put`.
+    /// Word for each change: `create`, `change`, `put` or `delete`.
     actions: Vec<&'static str>,
     counts: Counts,
 }
@@ -102,6 +111,8 @@ struct Counts {
     unchanged: usize,
     kept: usize,
     leased: usize,
+    /// Keys of the cluster that the file does not have.
+    delete: usize,
 }
 
 #[derive(Serialize)]
@@ -123,6 +134,10 @@ impl Import {
 
     async fn import(&self, context: &Context) -> Result<Exit, Exit> {
         bulk::refuse_token_file(context)?;
+        let is_guarded = self.delete && !self.force;
+        if is_guarded && let Some(danger) = surplus::danger_of_prefix(&self.prefix()) {
+            return Err(Exit::Usage.because(format_args!("nothing was written: {danger}")));
+        }
         let (format, mut content) = self.load().map_err(|mistake| {
             let is_limit = mistake.is::<KvError>() || mistake.is::<TooLarge>();
             let exit = if is_limit { Exit::Limit } else { Exit::Usage };
@@ -134,22 +149,45 @@ impl Import {
             }
         }
         let keys = content.pairs.len();
-        if self.leased == Some(Leased::Skip) {
+        if is_guarded && keys == 0 {
+            return Err(Exit::Usage.because(format_args!(
+                "nothing was written: {} has no keys, so --delete would remove all that begin with {}; if you mean \
+                 that, add --force",
+                self.name(),
+                quoted(self.prefix())
+            )));
+        }
+
+        context.set_unfinished("nothing was written".to_owned());
+        let refused = |refusal| write::tell(&Outcome::NotCommitted(Reason::Refused(refusal)), None, context);
+        let skips_leased = self.leased == Some(Leased::Skip);
+        // This comes before keys of the file are left out, since those are not to be deleted.
+        let surplus = if self.delete {
+            Surplus::find(self.prefix(), &content.pairs, skips_leased, context).await.map_err(refused)?
+        } else {
+            Surplus::default()
+        };
+        if let Some(key) = surplus.first_leased.as_ref().filter(|_| !context.quiet) {
+            note(format_args!(
+                "--delete includes keys with a lease, such as {}; `--leased skip` spares them",
+                quoted(key)
+            ));
+        }
+        if skips_leased {
             content.pairs.retain(|pair| pair.lease.is_none());
         }
         let leased = keys - content.pairs.len();
-
-        context.set_unfinished("nothing was written".to_owned());
-        let found = compare(&content.pairs, context).await.map_err(|refusal| {
-            write::tell(&Outcome::NotCommitted(Reason::Refused(refusal)), None, context)
-        })?;
+        let found = compare(&content.pairs, context).await.map_err(refused)?;
         let mut plan = self.plan(content.pairs, &found, context)?;
-        plan.counts = Counts { keys, leased, ..plan.counts };
+        plan.counts = Counts { keys, leased, delete: surplus.keys.len(), ..plan.counts };
+        // The deletes come last, so that a key that the file has renamed is not missing for long.
+        plan.changes.extend(surplus.keys.into_iter().map(Change::delete));
+        plan.actions.resize(plan.changes.len(), "delete");
         if self.dry_run {
             preview(&plan, format, context)?;
             return Ok(Exit::Done);
         }
-        let account = bulk::apply(&plan.changes, ADVICE, context).await;
+        let account = bulk::apply(&plan.changes, "writing", ADVICE, context).await;
         Ok(report(&account, plan.counts, format, context))
     }
 
@@ -157,7 +195,7 @@ impl Import {
     fn load(&self) -> anyhow::Result<(FileFormat, Content)> {
         let mut budget = Budget::of_this_process();
         let (format, mut content) = if !self.is_stdin() && self.file.is_dir() {
-            ensure!(self.format.is_none_or(|format| format == FileFormat::Folder), "it is a folder");
+            ensure!(self.format.is_none_or(|format| format == FileFormat::Folder), "it is a directory");
             (FileFormat::Folder, folder::read(&self.file, budget)?)
         } else {
             let unnamed = self.no_header.then_some(Columns::Unnamed);
@@ -173,8 +211,12 @@ impl Import {
             };
             formats::read(&self.file, bytes, &options)?
         };
-        let prefix = self.prefix.clone().map(input::bytes).unwrap_or_default();
+        let prefix = self.prefix();
         let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();
+        // Consul keeps a folder as a key without a value. Without its name, nothing is left of it.
+        if prefix.is_empty() && (!stripped.is_empty() || format == FileFormat::Jsonl) {
+            content.pairs.retain(|pair| pair.key != stripped || !pair.value.is_empty());
+        }
         for pair in &mut content.pairs {
             let about = |pair: &Pair| format!("{}the key {}", pair.place(), quoted(&pair.key));
             let rest = pair.key.strip_prefix(&stripped[..]);
@@ -207,7 +249,7 @@ impl Import {
     fn read_bytes(&self, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
         // The size of a pipe is 0.
         let (mut source, size): (Box<dyn Read>, u64) = if self.is_stdin() {
-            ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a folder");
+            ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a directory");
             (Box::new(io::stdin().lock()), 0)
         } else {
             let file = File::open(&self.file)?;
@@ -253,7 +295,8 @@ impl Import {
         for (Pair { key, value, lease, .. }, found) in pairs.into_iter().zip(found) {
             // A pair with a lease gets here only with `--leased permanent`.
             let keeps_lease = lease.is_none();
-            let change = Change { key, value: Some(value), keeps_lease, if_modified };
+            let expiry = if keeps_lease { Expiry::Keep } else { Expiry::Never };
+            let change = Change { if_modified, ..Change::put(key, value, expiry) };
             let (count, action) = match *found {
                 Found::Present { is_same: true, has_lease } if keeps_lease || !has_lease => {
                     (&mut plan.counts.unchanged, None)
@@ -286,6 +329,10 @@ impl Import {
         Ok(plan)
     }
 
+    fn prefix(&self) -> Bytes {
+        self.prefix.clone().map(input::bytes).unwrap_or_default()
+    }
+
     fn is_stdin(&self) -> bool {
         self.file.as_os_str() == "-"
     }
@@ -297,38 +344,18 @@ impl Import {
 
 /// Returns the state of each key in the cluster. The pairs must be in ascending order.
 async fn compare(pairs: &[Pair], context: &Context) -> Result<Vec<Found>, Refusal> {
-    let bar = bulk::progress_bar("comparing", Some(pairs.len()), context);
     let mut found = Vec::with_capacity(pairs.len());
-    let end = pairs.last().and_then(|last| KeyRange::of_key(last.key.clone()).to);
-    // Each page begins at a key of the file, so that a small file does not read a large store.
-    while let Some(first) = pairs.get(found.len()) {
-        let request = ReadRequest {
-            keys: KeyRange { from: first.key.clone(), to: end.clone() },
-            at: None,
-            limit: PAGE_KEYS_MAX,
-            what: Wanted::Values,
-            consistency: Consistency::Linearizable,
-        };
-        let page = match context.client.read(request).await {
-            Ok(page) => page,
-            // The user may have the right to write the keys, but not to read everything between them.
-            Err(refusal) if refusal.is_denial() => break,
-            Err(refusal) => return Err(refusal),
-        };
-        let is_covered = |key: &Bytes| page.next.as_ref().is_none_or(|next| key < next);
-        for pair in pairs[found.len()..].iter().take_while(|pair| is_covered(&pair.key)) {
-            let item = page.items.binary_search_by(|item| item.key.cmp(&pair.key)).map(|at| &page.items[at]);
-            found.push(match item {
-                Ok(item) => Found::Present {
-                    is_same: item.value.as_ref() == Some(&pair.value),
-                    has_lease: item.lease.is_some(),
-                },
-                Err(_) => Found::Missing,
-            });
-        }
-        bar.set_position(found.len() as u64);
+    let note = |pair: &Pair, item: Option<&Item>| {
+        found.push(item.map_or(Found::Missing, |item| Found::Present {
+            is_same: item.value.as_ref() == Some(&pair.value),
+            has_lease: item.lease.is_some(),
+        }));
+    };
+    match lookup::each(pairs, |pair| &pair.key, note, "comparing", context).await {
+        // The user may have the right to write the keys, but not to read everything between them.
+        Err(refusal) if refusal.is_denial() => found.resize(pairs.len(), Found::Unread),
+        result => result?,
     }
-    found.resize(pairs.len(), Found::Unread);
     Ok(found)
 }
 
@@ -388,13 +415,14 @@ fn report(account: &Account, mut counts: Counts, format: FileFormat, context: &C
 
 impl Counts {
     fn sentence(self, format: FileFormat, verbs: &Verbs) -> String {
-        if self.keys == 0 {
+        if self.keys == 0 && self.delete == 0 {
             return "the input has no keys".to_owned();
         }
         let parts = [
             (self.create, verbs.create),
             (self.change, verbs.change),
             (self.put, verbs.put),
+            (self.delete, verbs.delete),
             (self.unchanged, "unchanged"),
             (self.kept, "kept with another value"),
             (self.leased, "left out because of a lease"),
@@ -411,6 +439,7 @@ struct Verbs {
     create: &'static str,
     change: &'static str,
     put: &'static str,
+    delete: &'static str,
 }
 
 fn columns(text: &str) -> anyhow::Result<Columns> {
@@ -423,6 +452,11 @@ fn columns(text: &str) -> anyhow::Result<Columns> {
 
 /// Size of the parts in which an input of unknown size is read.
 const PART_SIZE: usize = 1 << 20;
-const TO_DO: Verbs = Verbs { create: "to create", change: "to change", put: "to put (no right to compare)" };
-const DONE: Verbs = Verbs { create: "created", change: "changed", put: "put" };
+const TO_DO: Verbs = Verbs {
+    create: "to create",
+    change: "to change",
+    put: "to put (no right to compare)",
+    delete: "to delete",
+};
+const DONE: Verbs = Verbs { create: "created", change: "changed", put: "put", delete: "deleted" };
 const ADVICE: &str = "It is safe to repeat the command, which writes the keys that are left";

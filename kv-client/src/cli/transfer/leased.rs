@@ -1,6 +1,6 @@
 //! Flag `--leased` of `import` and `export`.
 //!
-//! A lease cannot move with its key: its owner renews it in one cluster. A key that lost its lease stays for ever, and
+//! A lease cannot move with its key: its owner renews it in one cluster. A key that lost its lease stays forever, and
 //! if it is a lock, so does the lock. So the user must choose.
 
 use clap::ValueEnum;
@@ -39,7 +39,7 @@ pub(crate) fn question(pairs: &[Pair]) -> Option<String> {
     let first = quoted(&leased.next()?.key);
     Some(format!(
         "a lease would be lost ({}, first {first}). Pass `--leased skip` to leave such keys out, or `--leased \
-         permanent` to keep them for ever; a lock would then never be released",
+         permanent` to keep them forever; a lock would then never be released",
         counted(1 + leased.count(), "key")
     ))
 }

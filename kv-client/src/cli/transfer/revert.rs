@@ -14,7 +14,8 @@ use serde::Serialize;
 
 use self::past::PastError;
 use self::plan::Plan;
-use super::bulk::{self, Account, AccountObject, Change, KeyLine, counted};
+use super::bulk::{self, Account, AccountObject, KeyLine, counted};
+use super::change::Change;
 use crate::cli::common::context::Context;
 use crate::cli::common::question;
 use crate::cli::io::input;
@@ -107,7 +108,7 @@ impl Revert {
             confirm(&plan, &as_previewed, context).await?;
         }
         let advice = format!("It is safe to continue with `{as_previewed}`");
-        let account = bulk::apply(&plan.changes, &advice, context).await;
+        let account = bulk::apply(&plan.changes, "writing", &advice, context).await;
         Ok(self.report(&plan, &account, &advice, context))
     }
 
@@ -225,7 +226,7 @@ fn unread(error: PastError, context: &Context) -> Exit {
 impl RevertedObject {
     fn new(plan: &Plan, account: Option<&Account>, message: String) -> Self {
         Self {
-            account: account.map(|account| account.object(true)),
+            account: account.map(|account| account.object(!account.conflicts.is_empty())),
             dry_run: account.is_none(),
             to_rev: plan.to,
             source: source(plan),

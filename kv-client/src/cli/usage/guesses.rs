@@ -58,7 +58,7 @@ pub(super) const COMMANDS: &[Guess] = &[
         "mget mset",
         "`kv-client batch` reads and writes many keys, and `kv-client txn` does so atomically",
     ),
-    guess(&[], "multi exec transaction rename mv", "`kv-client txn` changes several keys atomically"),
+    guess(&[], "multi exec transaction", "`kv-client txn` changes several keys atomically"),
     guess(
         &[],
         "subscribe psubscribe publish monitor tail",

@@ -5,7 +5,7 @@ use clap::Command;
 /// Headings, each with its commands. A test checks that every command is listed.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Keys", &["get", "put", "cas", "incr", "delete", "list", "watch", "txn", "resolve"]),
-    ("Many keys, and their past", &["import", "export", "batch", "history", "audit", "revert"]),
+    ("Many keys, and their past", &["cp", "mv", "import", "export", "batch", "history", "audit", "revert"]),
     ("Coordination", &["lock", "elect", "lease", "flow"]),
     ("Monitoring", &["status", "health", "wait", "du", "top", "slow", "trace", "bench"]),
     ("Cluster", &["member", "leader", "snapshot", "follow", "admin", "fault"]),

@@ -31,13 +31,13 @@ impl Target {
     pub(super) fn create(path: &Path, kind: Kind, random: u64) -> anyhow::Result<Self> {
         // This drops a slash at the end, with which the system would follow a link.
         let path: PathBuf = path.components().collect();
-        ensure!(path.file_name().is_some(), "name a new file or folder");
+        ensure!(path.file_name().is_some(), "name a new file or directory");
         match (fs::symlink_metadata(&path), kind) {
             (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {}
             (Err(error), _) => return Err(error.into()),
             (Ok(found), Kind::Folder) => {
                 let is_empty = found.is_dir() && fs::read_dir(&path)?.next().is_none();
-                ensure!(is_empty, "it exists already; name a new or an empty folder");
+                ensure!(is_empty, "it exists already; name a new or an empty directory");
             }
             // A rename would replace the link or the device itself.
             (Ok(found), _) if !found.is_file() => bail!("it exists already, and is not a regular file"),
@@ -77,7 +77,9 @@ impl Target {
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let parent = File::open(parent.unwrap_or_else(|| Path::new(".")));
         drop(self);
-        parent.and_then(|parent| parent.sync_all()).context("it is complete, but its folder cannot be synced")
+        parent
+            .and_then(|parent| parent.sync_all())
+            .context("it is complete, but its directory cannot be synced")
     }
 }
 

@@ -1,7 +1,5 @@
 //! `.env` files: lines of `NAME=value`. Variables in values are not expanded.
 
-use std::fmt::Write as _;
-
 use anyhow::{Context as _, bail, ensure};
 
 use super::content::{Content, Pair, quoted};
@@ -92,33 +90,48 @@ fn split_line(text: &str) -> (&str, &str) {
 
 /// Returns lines that a POSIX shell reads as assignments of exactly these values, without running anything.
 pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
-    let mut text = String::new();
+    let mut text = Vec::new();
     for pair in pairs {
         let name = pair.key_text()?;
         let is_name = !name.starts_with(|first: char| first.is_ascii_digit())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         if !is_name {
-            bail!(
-                "the key {} is not the name of a variable (--strip-prefix removes the prefix)",
-                quoted(name)
-            );
+            bail!("the key {} is not the name of a variable (--env-names makes one of it)", quoted(name));
         }
         let value = pair.value_text()?;
         ensure!(!value.contains(is_fragile), "the value of {} has a control character", quoted(name));
-        if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:@,+".contains(&byte)) {
-            writeln!(text, "{name}={value}")?;
-        } else if !value.contains('\'') {
-            writeln!(text, "{name}='{value}'")?;
-        } else {
-            write!(text, "{name}=\"")?;
-            for character in value.chars() {
-                if matches!(character, '"' | '\\' | '$' | '`') {
-                    text.push('\\');
-                }
-                text.push(character);
-            }
-            text.push_str("\"\n");
+        if EVALUATED.contains(&name) {
+            let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
+            ensure!(is_number, "bash would evaluate the value of {}, which is not a number", quoted(name));
         }
+        assign(&mut text, name, value.as_bytes());
     }
-    Ok(text.into_bytes())
+    Ok(text)
 }
+
+/// Adds the line that assigns a value to a variable.
+pub(super) fn assign(text: &mut Vec<u8>, name: &str, value: &[u8]) {
+    text.extend_from_slice(name.as_bytes());
+    text.push(b'=');
+    if value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-./:@,+".contains(byte)) {
+        text.extend_from_slice(value);
+    } else if !value.contains(&b'\'') {
+        text.push(b'\'');
+        text.extend_from_slice(value);
+        text.push(b'\'');
+    } else {
+        text.push(b'"');
+        for byte in value {
+            if matches!(byte, b'"' | b'\\' | b'$' | b'`') {
+                text.push(b'\\');
+            }
+            text.push(*byte);
+        }
+        text.push(b'"');
+    }
+    text.push(b'\n');
+}
+
+/// Variables whose values bash evaluates as arithmetic, in spite of any quotes. That runs the command in `a[$(command)]`.
+pub(super) const EVALUATED: &[&str] =
+    &["BASHPID", "HISTCMD", "MAILCHECK", "OPTIND", "RANDOM", "SECONDS", "SRANDOM"];

@@ -63,10 +63,10 @@ impl Walk {
     fn follow(&mut self, link: &Path, key: &Path) -> anyhow::Result<PathBuf> {
         let path =
             fs::canonicalize(link).with_context(|| format!("cannot follow the link {}", shown(key)))?;
-        ensure!(path.starts_with(&self.root), "the link {} leads out of the folder", shown(key));
+        ensure!(path.starts_with(&self.root), "the link {} leads out of the directory", shown(key));
         ensure!(!self.open.contains(&path), "the link {} leads in a circle", shown(key));
         self.linked_count += usize::from(path.is_dir());
-        ensure!(self.linked_count <= LINKED_MAX, "more than {LINKED_MAX} links lead to folders");
+        ensure!(self.linked_count <= LINKED_MAX, "more than {LINKED_MAX} links lead to directories");
         Ok(path)
     }
 }
@@ -106,7 +106,7 @@ pub(crate) fn check(pairs: &[Pair]) -> anyhow::Result<()> {
             end += name.len();
             let path = &key[..end];
             if end < key.len() && pairs.binary_search_by(|other| other.key[..].cmp(path)).is_ok() {
-                bail!("{} would be both a file and the folder of {}", quoted(path), quoted(key));
+                bail!("{} would be both a file and the directory of {}", quoted(path), quoted(key));
             }
             end += 1;
         }

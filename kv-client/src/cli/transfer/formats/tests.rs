@@ -401,7 +401,7 @@ fn links_are_followed_only_inside_the_folder() {
     fs::write(outer.path().join("other"), "2").unwrap();
     symlink("..data/a", root.join("a")).unwrap();
     assert_eq!(folder::read(&root, Budget::default()).unwrap().pairs, [Pair::new(0, "a", "1\r\n")]);
-    for (target, expected) in [("../other", "leads out of the folder"), (".", "leads in a circle")] {
+    for (target, expected) in [("../other", "leads out of the directory"), (".", "leads in a circle")] {
         symlink(target, root.join("link")).unwrap();
         assert!(
             folder::read(&root, Budget::default()).unwrap_err().to_string().contains(expected),

@@ -7,7 +7,8 @@ use kv_client::api::{At, Consistency, Item, KeyRange, PAGE_KEYS_MAX, PastKey, Po
 
 use super::past::{Past, PastError};
 use crate::cli::common::context::Context;
-use crate::cli::transfer::bulk::{self, Change};
+use crate::cli::transfer::bulk;
+use crate::cli::transfer::change::{Change, Expiry};
 
 /// Changes that put the keys back. Each has the condition that its key is still as it was compared.
 #[derive(Debug, Default)]
@@ -114,8 +115,9 @@ impl Plan {
         self.changes.push(Change {
             key,
             value: old.map(|old| Bytes::copy_from_slice(&old.value)),
-            keeps_lease: false,
+            expiry: Expiry::Never,
             if_modified: Some(new.map_or(0, |new| new.modified)),
+            guard: None,
         });
     }
 }

@@ -1,0 +1,105 @@
+//! The commands `cp` and `mv`, over real UDP on loopback. The system tests have leases, rights and a failover.
+
+use kv_client::api::VALUE_SIZE_MAX;
+
+use crate::support::command::{Real, ended, interrupted};
+use crate::support::import_commands::set;
+use crate::support::played::Manner;
+
+async fn listed(real: &Real, prefix: &str) -> String {
+    real.run(&["list", prefix, "--values"]).await.text().to_owned()
+}
+
+/// Returns a node with more keys below `old/` than `mv` can move in one transaction.
+fn with_many_keys() -> Real {
+    let real = Real::start_with_history();
+    for number in 0..70 {
+        set(&real, &format!("old/{number:02}"), Some(b"v"), None);
+    }
+    real
+}
+
+#[tokio::test]
+async fn a_small_move_is_one_transaction_and_overwrites_only_if_asked() {
+    let real = Real::start_with_history();
+    for (key, value) in [("old/a", b"1"), ("old/b", b"2"), ("older", b"3"), ("new/b", b"x")] {
+        set(&real, key, Some(value), None);
+    }
+    real.run(&["mv", "--prefix", "old/", "new/"]).await.says(4, "`new/b` exists with another value");
+    let dry = real.run(&["mv", "--prefix", "old/", "new/", "--overwrite", "--dry-run"]).await;
+    assert_eq!(dry.text(), "create\tnew/a\t1\nchange\tnew/b\t2\ndelete\told/a\ndelete\told/b\n");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    let done = real.run(&["mv", "--prefix", "old/", "new/", "--overwrite"]).await;
+    assert!(done.text().starts_with("2 keys moved at revision"), "{done:?}");
+    assert_eq!(real.table.calls(1, "commit"), 1);
+    real.run(&["cp", "older", "copy"]).await.says(0, "");
+    assert_eq!(listed(&real, "").await, "copy\t3\nnew/a\t1\nnew/b\t2\nolder\t3\n");
+}
+
+#[tokio::test]
+async fn mistaken_names_change_nothing() {
+    let real = Real::start_with_history();
+    set(&real, "app/a", Some(b"1"), None);
+    real.run(&["mv", "app/", "new/"]).await.says(3, "--prefix takes all keys");
+    real.run(&["mv", "--prefix", "", "new/"]).await.says(2, "may be empty");
+    real.run(&["mv", "app/a", "app/a"]).await.says(2, "the same");
+    real.run(&["mv", "--prefix", "app/", "new"]).await.says(2, "`app/key` would become `newkey`");
+    real.run(&["mv", "--prefix", "app/", "app/v1/"]).await.says(2, "`app/v1/a` would also begin with `app/`");
+    real.run(&["cp", "app/a", &"k".repeat(5_000)]).await.says(8, "the new name of `app/a`");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+}
+
+#[tokio::test]
+async fn an_atomic_move_takes_a_value_that_was_written_meanwhile() {
+    let real = Real::start_with_history();
+    set(&real, "a", Some(b"old"), None);
+    real.table.set(1, Manner::DoFirstLate("commit"));
+    let child = real.begin(&["mv", "a", "b"]);
+    real.until_asked("commit").await;
+    set(&real, "a", Some(b"new"), None);
+    ended(child.wait_with_output().await.unwrap()).says(0, "");
+    assert_eq!(listed(&real, "").await, "b\tnew\n");
+}
+
+#[tokio::test]
+async fn a_large_move_deletes_no_source_that_lacks_an_exact_copy() {
+    let real = with_many_keys();
+    real.table.set(1, Manner::DoFirstLate("commit"));
+    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    real.until_asked("commit").await;
+    set(&real, "old/01", Some(b"before its copy"), None);
+    // The next read is the first one of the verification.
+    real.table.lock().calls.remove(&(1, "read"));
+    real.table.set(1, Manner::DoFirstLate("read"));
+    real.until_asked("read").await;
+    set(&real, "old/02", Some(b"after its copy"), None);
+    set(&real, "new/03", None, None);
+    set(&real, "old/99", Some(b"created"), None);
+
+    ended(child.wait_with_output().await.unwrap()).says(4, "67 keys moved");
+    let left = "old/01\tbefore its copy\nold/02\tafter its copy\nold/03\tv\nold/99\tcreated\n";
+    assert_eq!(listed(&real, "old/").await, left);
+}
+
+#[tokio::test]
+async fn an_interrupted_move_is_continued() {
+    let real = with_many_keys();
+    real.table.set(1, Manner::SwallowSecond("commit"));
+    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    real.until(|table| table.calls(1, "commit") >= 2).await;
+    interrupted(child, "-INT").await.says(130, "64 committed, 0 not committed, 6 unknown");
+    real.table.heal();
+    let done = real.run(&["mv", "--prefix", "old/", "new/", "--output", "json"]).await.json();
+    assert!(done["outcome"] == "committed" && done["unchanged"] == 64 && done["create"] == 6, "{done}");
+    let moved: Vec<_> = (0..70).map(|number| format!("new/{number:02}")).collect();
+    assert_eq!(real.table.keys(), moved);
+}
+
+#[tokio::test]
+async fn the_largest_value_is_moved() {
+    let real = Real::start_with_history();
+    set(&real, "a", Some(&vec![7; VALUE_SIZE_MAX]), None);
+    real.run(&["mv", "a", "b"]).await.says(0, "");
+    assert_eq!(real.table.keys(), ["b"]);
+}
