@@ -3,6 +3,7 @@
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -24,6 +25,9 @@ def test_the_readme_starts_three_nodes_that_keep_their_data(rig: Rig) -> None:
     compose = Compose(rig)
     for command in commands("Three containers"):
         compose.type(command)
+    # The scenario of a checkout on Windows has the other command, which builds a second image.
+    _, down = commands("Test it")
+    compose.type(down)
 
     compose.up()
     assert compose.cli("get", "a") == "1"
@@ -78,7 +82,8 @@ def test_the_three_uses_from_a_checkout_on_windows(rig: Rig) -> None:
     advice = re.search(r"`docker compose (.*?)`", refusal)
     assert advice, refusal
     compose.run(*advice[1].split())
-    assert "PASSED" in compose.run("run", "--rm", "-T", "tests", f"--seed={rig.seed}").output
+    tests, _ = commands("Test it")
+    compose.type(replace(tests, text=f"{tests.text} --seed={rig.seed}"))
 
     for file in ("backup", f"jepsen-run-{rig.seed}/report.html"):
         assert (compose.files / file).stat().st_uid == USER

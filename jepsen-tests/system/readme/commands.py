@@ -21,19 +21,35 @@ class Command:
     # Lines that the README shows below it.
     output: list[str]
 
-    def check(self, printed: str) -> None:
-        """Checks that the lines were printed in this order. Numbers among words may differ, and `...` stands for any text."""
+    def check(self, printed: str, exact: bool = False) -> None:
+        """Checks that the lines were printed in this order, where `...` stands for any text.
+
+        Numbers among words may differ, unless `exact` is set.
+        """
         rest = iter(printed.splitlines())
         for line in self.output:
-            pattern = line if line.isdigit() else re.sub(r"\d+", r"\\d+", re.escape(line)).replace(r"\.\.\.", ".*")
+            pattern = re.escape(line).replace(r"\.\.\.", ".*")
+            if not exact and not line.isdigit():
+                pattern = re.sub(r"\d+", r"\\d+", pattern)
             assert any(re.fullmatch(pattern, it) for it in rest), f"`{self.text}` did not print {line!r}:\n{printed}"
 
 
-def commands(heading: str) -> list[Command]:
+def section(heading: str, page: str = "README.md") -> str:
+    """Returns the text of the section with this heading."""
+    return (TOP / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def code_block(language: str, heading: str, page: str = "README.md") -> str:
+    """Returns the only block in this language that the section has."""
+    blocks: list[str] = re.findall(rf"^```{language}\n(.*?)^```", section(heading, page), re.MULTILINE | re.DOTALL)
+    [block] = blocks
+    return block
+
+
+def commands(heading: str, page: str = "README.md") -> list[Command]:
     """Returns the commands in the section with this heading."""
-    section = (TOP / "README.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     found: list[Command] = []
-    for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```", section, re.MULTILINE | re.DOTALL):
+    for kind, block in re.findall(r"^```(sh|console)\n(.*?)^```", section(heading, page), re.MULTILINE | re.DOTALL):
         for line in block.splitlines():
             if kind == "console" and not line.startswith("$ "):
                 found[-1].output.append(line)

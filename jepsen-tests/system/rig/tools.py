@@ -74,6 +74,10 @@ def chromium() -> Path:
     return system("chromium", "chromium", "fonts-dejavu-core")
 
 
+def node() -> Path:
+    return system("node", "nodejs")
+
+
 def postgres() -> Path:
     """Returns the newest PostgreSQL server. Its tools are beside it."""
     versions = Path("/usr/lib/postgresql")
