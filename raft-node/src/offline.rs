@@ -290,7 +290,7 @@ pub async fn describe_predecessor(disk: &Disk, predecessor: Predecessor) -> Resu
 }
 
 fn not_restored() -> StartError {
-    StartError::Config("the folder was not just restored".to_owned())
+    StartError::Config("the directory was not just restored".to_owned())
 }
 
 /// Reads and verifies a whole snapshot file.

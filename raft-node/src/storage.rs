@@ -186,7 +186,7 @@ impl fmt::Display for StartError {
         match self {
             Self::Config(what) => write!(f, "configuration: {what}"),
             Self::Foreign { found, configured } => {
-                write!(f, "the data folder belongs to node {found}, not to node {configured}")
+                write!(f, "the data directory belongs to node {found}, not to node {configured}")
             }
             Self::Damaged(what) => write!(f, "the data folder is damaged: {what}"),
             Self::Disk(error) if error.kind() == io::ErrorKind::Unsupported => write!(f, "{error}"),

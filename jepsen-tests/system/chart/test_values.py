@@ -50,7 +50,7 @@ REFUSED = [
     ("tls.existingSecret=mine", "needs tls.mode=existing"),
     ("tls.mode=none", "set tls.clientAuth=false"),
     ("monitoring.rules=true", "needs monitoring.serviceMonitor"),
-    ("backup.to=/backups", "for a folder, set backup.claim"),
+    ("backup.to=/backups", "for a directory, set backup.claim"),
     ("backup.to=s3://bucket", "need backup.keySecret"),
     ("backup.claim=shared,backup.keySecret=kv-key", "the cluster's key"),
     (BUCKET, "needs backup.credentialsSecret"),

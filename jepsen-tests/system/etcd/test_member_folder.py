@@ -98,7 +98,7 @@ def test_an_earlier_copy_of_the_member_folder_is_no_backup(rig: Rig, node: Etcd)
     shutil.rmtree(node.data(1) / "member")
     (rig.folder / "copy").rename(node.data(1) / "member")
 
-    (keeping,) = printed_commands(node, "another data folder or an earlier time")
+    (keeping,) = printed_commands(node, "another data directory or an earlier time")
     type_in_shell(rig, keeping)
     node.up().ctl("get", "key").expect(says="later")
 

@@ -110,7 +110,7 @@ fn require_no_lack(
         Some((revision, node)) if is_at_end && revision > reached && !plant::LACK_IGNORED.is_planted() => {
             Err(Error::Unreachable(format!(
                 "node {node} has seen revision {revision}, but {archive} ends at revision {reached}: it is not shared, or \
-                 the last uploads have failed. Copy the backup folders of all machines into one, or give up the later \
+                 the last uploads have failed. Copy the backup directories of all machines into one, or give up the later \
                  writes with --until {reached}"
             )))
         }

@@ -34,7 +34,7 @@
   {{- fail "backup.to cannot be combined with backup.claim" -}}
 {{- end -}}
 {{- if and $backup.to (not (regexMatch "^s3://[A-Za-z0-9][-A-Za-z0-9._]*([/?]|$)" $backup.to)) -}}
-  {{- fail "backup.to must have the form s3://BUCKET/PREFIX; for a folder, set backup.claim" -}}
+  {{- fail "backup.to must have the form s3://BUCKET/PREFIX; for a directory, set backup.claim" -}}
 {{- end -}}
 {{/* A generated key would exist only in Kubernetes, and be lost together with the cluster. */}}
 {{- if and $hasBackups (not $backup.keySecret) -}}

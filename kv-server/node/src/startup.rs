@@ -73,7 +73,7 @@ impl StartupConfig {
             Ok(()) => {}
             // A member must be able to start on a full disk, also right after an update.
             Err(error) if standing.has_served => {
-                tracing::warn!(%error, "etcd is not kept out of the data folder")
+                tracing::warn!(%error, "etcd is not kept out of the data directory")
             }
             Err(error) => return Err(StartError::Disk(error)),
         }

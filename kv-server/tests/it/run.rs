@@ -209,7 +209,7 @@ async fn an_unusable_data_folder_is_one_sentence() {
         (link.join("data"), "/link is a link to unmounted, which does not exist"),
     ] {
         for command in [single(free_ports(1), &data), offline("inspect", &data)] {
-            client.refused(command, 1, &["data folder", reason]).await;
+            client.refused(command, 1, &["data directory", reason]).await;
         }
     }
 }

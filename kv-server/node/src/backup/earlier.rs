@@ -28,7 +28,7 @@ impl Backups {
             {
                 tracing::warn!(
                     "this cluster began empty, but {} has backups of an earlier one: {}. If its data was lost, stop \
-                     all nodes, move their data folders away, and type on each machine: `kv-server restore --config \
+                     all nodes, move their data directories away, and type on each machine: `kv-server restore --config \
                      FILE --until latest --cluster {first}`. Otherwise move those backups away, or set another backup_to",
                     self.archive,
                     series.join(", ")

@@ -82,7 +82,7 @@ impl Uploader<'_> {
         if is_after_fork {
             tracing::warn!(
                 series = %catalogue.series,
-                "the cluster lacks changes that its backups have, so its new ones get another folder. Its disks were \
+                "the cluster lacks changes that its backups have, so its new ones get another directory. Its disks were \
                  rolled back, or a copy of it uses the same backup_to"
             );
             return Ok((catalogue, present));

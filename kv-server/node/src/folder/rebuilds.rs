@@ -96,9 +96,9 @@ impl fmt::Display for RebuildLimit {
                 f,
                 "it was rebuilt {REBUILDS_MAX} times within a day, so its disk is probably failing"
             )?,
-            Self::Copies => write!(f, "its data folder has {COPIES_MAX} damaged copies already")?,
+            Self::Copies => write!(f, "its data directory has {COPIES_MAX} damaged copies already")?,
         }
-        f.write_str(". Check the disk, and then delete the folders set-aside-N in the data folder")
+        f.write_str(". Check the disk, and then delete the directories set-aside-N in the data directory")
     }
 }
 

@@ -199,7 +199,7 @@ impl DataFolder {
             state = self.state()?;
         }
         if matches!(state.etcd, Some(EtcdFiles::Unrecorded { .. })) {
-            tracing::warn!("the data folder also has data of etcd in member/, which is not served");
+            tracing::warn!("the data directory also has data of etcd in member/, which is not served");
         }
         Ok(decision::standing(&state, orders))
     }
@@ -262,7 +262,7 @@ impl DataFolder {
                 _ => Ok(()),
             });
         if let Err(error) = renewed {
-            tracing::warn!(%error, "member/ was not marked, so a change of that folder may go unnoticed");
+            tracing::warn!(%error, "member/ was not marked, so a change of that directory may go unnoticed");
         }
     }
 
@@ -293,7 +293,7 @@ impl DataFolder {
 
 fn moved(cause: &str, aside: &str) -> String {
     format!(
-        "{cause}. This node's former data is now in {aside} in its data folder; delete that when the node serves and you do not \
+        "{cause}. This node's former data is now in {aside} in its data directory; delete that when the node serves and you do not \
          need it"
     )
 }

@@ -133,7 +133,7 @@ impl Applicant {
                 "it has the number {number}, and the cluster has the size {size}. It waits for `kv-client member resize`"
             ),
             Ok(JoinReply::Removed) => {
-                "it was removed. It returns after the next `kv-client member resize`, or with an empty folder"
+                "it was removed. It returns after the next `kv-client member resize`, or with an empty directory"
                     .to_owned()
             }
             Ok(JoinReply::Lost { id }) => {
@@ -141,7 +141,7 @@ impl Applicant {
             }
             Ok(JoinReply::Taken { id }) => format!("node {id} has the number {number}, with other data"),
             Ok(JoinReply::Foreign) => {
-                "its data belongs to another cluster. Start it with an empty folder".to_owned()
+                "its data belongs to another cluster. Start it with an empty directory".to_owned()
             }
             Err(error) => format!("{error}. It goes on asking"),
         })

@@ -22,8 +22,9 @@ pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) 
         && matches!(decision, Decision::Wait(Wait::Cluster | Wait::Home(_)))
         && !matches!(advice, Advice::AwaitNames(_))
     {
-        let cause =
-            format!("{cause}. It bootstraps no empty cluster, because {folder}/ in its data folder has keys");
+        let cause = format!(
+            "{cause}. It bootstraps no empty cluster, because {folder}/ in its data directory has keys"
+        );
         return Some(Notice { cause, advice: Advice::Reclaim(folder.clone()) });
     }
     let cause = match server.node().comparison(decision) {
@@ -127,6 +128,6 @@ fn of_join(startup: &StartupConfig, server: &Server, join: &Join) -> Option<Noti
 /// Returns the sentence that an empty node has lost the data of the node `id`.
 pub(super) fn lost(id: u64) -> String {
     format!(
-        "this node's data is lost: its folder is empty (is its volume mounted?), and the cluster knows node {id}"
+        "this node's data is lost: its directory is empty (is its volume mounted?), and the cluster knows node {id}"
     )
 }

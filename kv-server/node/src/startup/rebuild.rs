@@ -17,7 +17,7 @@ pub(super) async fn begin(startup: &StartupConfig, data: &DamagedData) -> Result
     if data.is_widespread {
         return Err("the other members have the same damage".to_owned());
     }
-    let state = startup.folder.state().map_err(|_| "it cannot read its data folder")?;
+    let state = startup.folder.state().map_err(|_| "it cannot read its data directory")?;
     if let Some(limit) = state.rebuild_limit(startup.runtime.wall_ms()) {
         return Err(limit.to_string());
     }

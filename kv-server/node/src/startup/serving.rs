@@ -22,7 +22,7 @@ pub(super) async fn attend(startup: &StartupConfig, server: &Server) {
         tracing::warn!("--force-new-cluster has removed no member, because the cluster has a quorum");
     }
     if let Err(error) = startup.folder.record_service(&startup.runtime, standing) {
-        tracing::warn!(%error, "the data folder does not record that this node has served");
+        tracing::warn!(%error, "the data directory does not record that this node has served");
     }
     if standing.is_cleaned_up {
         tracing::warn!(

@@ -62,7 +62,7 @@ pub(crate) const SOURCES: &str = "Each option but --rebuild and --check can also
 pub(crate) struct RunArgs {
     /// Number of this node in --members, or a host name that ends with it, as in kv-0 [required]
     ///
-    /// From 0 to 999. A data folder belongs to the number with which it was created.
+    /// From 0 to 999. A data directory belongs to the number with which it was created.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) id: Option<String>,
     /// All members, with the addresses at which they reach each other: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT [required]
@@ -95,12 +95,12 @@ pub(crate) struct RunArgs {
     /// Required if that address is a name, as in a container: `0.0.0.0:7301` for IPv4, `[::]:7301` for IPv4 and IPv6.
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
-    /// Data folder (data directory) of this node [required]
+    /// Data directory of this node [required]
     ///
     /// It is created if it is missing, and locked while it is in use.
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<String>,
-    /// With an empty data folder, wait to be added to a running cluster instead of forming a new one
+    /// With an empty data directory, wait to be added to a running cluster instead of forming a new one
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) join: Option<String>,
     /// While this node leads, answer linearizable reads without asking a majority each time
@@ -276,7 +276,7 @@ pub(crate) struct RunArgs {
     /// The node keeps its place, and gets a new node id. Damaged data is set aside. The setting is safe to leave on.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) replace_lost: Option<String>,
-    /// Let etcd start in the data folder without `kv-server hand-back` [default: false]
+    /// Let etcd start in the data directory without `kv-server hand-back` [default: false]
     ///
     /// etcd then serves its own files, without any write that this store has made.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
@@ -287,7 +287,7 @@ pub(crate) struct RunArgs {
     /// Stop when standard input closes, because the process that started this node has ended
     #[arg(long, hide = true)]
     pub(crate) supervised: bool,
-    /// The temporary folder of the cluster, which its last node removes
+    /// The temporary directory of the cluster, which its last node removes
     #[arg(long, hide = true, value_name = "DIR")]
     pub(crate) temporary: Option<PathBuf>,
 }
@@ -467,7 +467,7 @@ pub(crate) struct FounderArgs {
     /// All members, as for `run`: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
     #[arg(long, value_name = "LIST")]
     members: Option<String>,
-    /// Data folder to create; an existing one must be empty but for lost+found
+    /// Data directory to create; an existing one must be empty but for lost+found
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Key file that the new cluster will use, for the commands that are printed
@@ -518,7 +518,7 @@ pub(crate) fn backup_location(
         NodeSettings::default().fill(RunArgs { backup, config, ..RunArgs::default() }, &environment)?;
     let location = BackupLocation::new(&settings)?;
     if location.is_missing_folder() {
-        return Err(settings.backup_to.error("is no folder on this machine"));
+        return Err(settings.backup_to.error("is no directory on this machine"));
     }
     Ok(location)
 }

@@ -61,13 +61,13 @@ enum Verb {
         #[arg(long, conflicts_with = "rebuild")]
         check: bool,
     },
-    /// Write the settings, keys and certificates of a secure cluster, in a folder for each machine
+    /// Write the settings, keys and certificates of a secure cluster, in a directory for each machine
     Init(init::InitArgs),
     /// Run one node with the flags of etcd, as this program does under the name `etcd`
     #[cfg(feature = "http")]
     #[command(disable_help_flag = true)]
     Etcd(as_etcd::EtcdArgs),
-    /// Verify a stopped node's data folder and show its contents
+    /// Verify a stopped node's data directory and show its contents
     Inspect(offline::InspectArgs),
     /// List or verify the backups that a cluster has made
     #[command(subcommand)]
@@ -76,11 +76,11 @@ enum Verb {
     Verify(offline::VerifyArgs),
     /// Create a new cluster from a snapshot file, or from the backups at a time or revision
     Restore(offline::RestoreArgs),
-    /// Create a data folder from the data of one member, after the loss of a quorum
+    /// Create a data directory from the data of one member, after the loss of a quorum
     Recover(offline::RecoverArgs),
-    /// Move the data of a stopped node into a subfolder, so that the node starts empty
+    /// Move the data of a stopped node into a subdirectory, so that the node starts empty
     SetAside(offline::set_aside::SetAsideArgs),
-    /// Let etcd start in a data folder again, without the writes since the swap
+    /// Let etcd start in a data directory again, without the writes since the swap
     HandBack(offline::hand_back::HandBackArgs),
     /// Create or change the key that a cluster and its clients share
     Keygen(keygen::KeygenArgs),

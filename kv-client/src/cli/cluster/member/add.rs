@@ -59,8 +59,9 @@ impl Add {
         let id = self.register(context, &roster).await?;
         if self.no_wait {
             let options = start_options(&roster, &address, self.name.as_deref());
-            let sentence =
-                format!("member {id} is added. Start its node with an empty folder, and with:\n  {options}");
+            let sentence = format!(
+                "member {id} is added. Start its node with an empty directory, and with:\n  {options}"
+            );
             return Ok(report(context, &AddedObject { added: id }, &sentence));
         }
         let node = self.await_node(context, id).await?;

@@ -76,7 +76,7 @@ impl Application {
         let folder = self.dir.clone().or_else(|| is_plain.then(|| PathBuf::from(&self.name)));
         folder.ok_or_else(|| {
             Exit::Usage.because(format_args!(
-                "{:?} cannot be the name of a folder: choose one with --dir",
+                "{:?} cannot be the name of a directory: choose one with --dir",
                 self.name
             ))
         })

@@ -129,7 +129,7 @@ impl FolderFiles {
             self.self_signed.as_ref().map_or(Ok(()), |tls| self_signed::keep(data, tls))
         };
         if let Err(error) = write() {
-            tracing::warn!(%error, "the data folder does not keep the settings of TLS");
+            tracing::warn!(%error, "the data directory does not keep the settings of TLS");
         }
     }
 }

@@ -72,7 +72,7 @@ static TABLE: &[Row] = &[
     row("quota-backend-bytes", Used, "counts keys and values, without their history. Without the flag, there is no quota"),
     row("auth-token", Used, "with `jwt`, a token ends after its `ttl`. It is opaque, and the keys are not read"),
     row("auth-token-ttl", Used, "seconds without use after which a token ends. Without the flag, that is a day"),
-    row("auto-tls!", Used, "makes a certificate in `fixtures/client` of the data folder"),
+    row("auto-tls!", Used, "makes a certificate in `fixtures/client` of the data directory"),
     row("client-crl-file client-cert-allowed-hostname client-cert-allowed-cn", Used,
         "need `--trusted-ca-file`. The list is read again when it changes. etcd has the last one only in its YAML file"),
     row("client-cert-auth!", Used, "the common name of a client's certificate is its user. Needs `--trusted-ca-file`"),
@@ -97,7 +97,7 @@ static TABLE: &[Row] = &[
          backend-batch-limit backend-bbolt-freelist-type+ bootstrap-defrag-threshold-megabytes+ \
          compaction-batch-limit+ compaction-sleep-interval+ memory-mlock!+ experimental-stop-grpc-service-on-defrag! \
          experimental-txn-mode-write-with-shared-buffer! unsafe-no-fsync!", Ignored,
-        "they tune etcd's storage. Here, all data is in the data folder, and every write is synced"),
+        "they tune etcd's storage. Here, all data is in the data directory, and every write is synced"),
     row("experimental-initial-corrupt-check! corrupt-check-time+ experimental-compact-hash-check-enabled! \
          compact-hash-check-time+ experimental-enable-lease-checkpoint! experimental-enable-lease-checkpoint-persist! \
          feature-gates", Ignored, "members always compare their data, and leases keep their time in an election"),

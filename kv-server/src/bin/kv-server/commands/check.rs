@@ -62,11 +62,11 @@ fn check_data(config: &RunConfig) -> Result<(), Exit> {
 fn check_audit_file(file: &Path) -> Result<(), Exit> {
     let failed = |error| Exit::File { file: file.to_owned(), error };
     if file.is_dir() {
-        return Err(failed(io::Error::other("the audit file is a folder")));
+        return Err(failed(io::Error::other("the audit file is a directory")));
     }
     let whole = path::absolute(file).map_err(failed)?;
     if whole.parent().is_some_and(|folder| folder.try_exists().is_ok_and(|exists| !exists)) {
-        return Err(failed(io::Error::other("the folder of the audit file does not exist")));
+        return Err(failed(io::Error::other("the directory of the audit file does not exist")));
     }
     Ok(())
 }

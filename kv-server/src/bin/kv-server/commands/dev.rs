@@ -53,7 +53,7 @@ pub(crate) struct DevArgs {
     /// Number of nodes
     #[arg(long, default_value_t = NODES_DEFAULT, value_name = "N", value_parser = node_count)]
     nodes: usize,
-    /// Folder that keeps the data for the next start [default: a temporary folder]
+    /// Directory that keeps the data for the next start [default: a temporary directory]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Encrypt all traffic with a new key, which is kept beside the data

@@ -37,10 +37,10 @@ pub(crate) struct InitArgs {
         conflicts_with_all = ["client", "renew"]
     )]
     hosts: Vec<Address>,
-    /// Folder for all files of the cluster
+    /// Directory for all files of the cluster
     #[arg(long, value_name = "DIR", default_value = folder::DEFAULT)]
     dir: PathBuf,
-    /// Write folders for more machines of the cluster in --dir
+    /// Write directories for more machines of the cluster in --dir
     #[arg(long, conflicts_with_all = ["client", "renew"])]
     add: bool,
     /// Issue a certificate with which the user NAME reaches the HTTP ports

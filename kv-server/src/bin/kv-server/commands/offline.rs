@@ -35,7 +35,7 @@ mod unpack;
 /// Flags of `kv-server inspect`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct InspectArgs {
-    /// Data folder of a stopped node
+    /// Data directory of a stopped node
     #[arg(value_name = "DIR")]
     data: PathBuf,
     /// Output format; docs/reference/kv-server.md describes the JSON
@@ -66,7 +66,7 @@ pub(crate) struct VerifyArgs {
 pub(crate) struct RestoreArgs {
     /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.6 from `etcdctl snapshot save` or
     /// `member/snap/db`. It may be packed with gzip or zip; `-` reads stdin. What is packed or comes from a pipe is
-    /// first copied to the disk of the data folder, and verified there. Without it, --until selects a backup
+    /// first copied to the disk of the data directory, and verified there. Without it, --until selects a backup
     #[arg(conflicts_with_all = ["cluster", "backup_to"])]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -81,13 +81,13 @@ pub(crate) struct RestoreArgs {
 /// Flags of `kv-server recover`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct RecoverArgs {
-    /// Data folder of a member of the lost cluster; it is not changed
+    /// Data directory of a member of the lost cluster; it is not changed
     #[arg(value_name = "DIR")]
     from: PathBuf,
     /// Only show what would be recovered and what may be lost
     #[arg(long)]
     dry_run: bool,
-    /// Recover a damaged folder: leave out the keys whose values cannot be read, and list them. Drops the history
+    /// Recover a damaged directory: leave out the keys whose values cannot be read, and list them. Drops the history
     #[arg(long)]
     salvage: bool,
     #[command(flatten)]

@@ -18,7 +18,7 @@ use super::values::Location;
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct BackupArgs {
-    /// Place of the backups: a folder that all members share, or s3://BUCKET/PREFIX
+    /// Place of the backups: a directory that all members share, or s3://BUCKET/PREFIX
     ///
     /// Set the same value on all members. See docs/guides/backups.md.
     #[arg(long, value_name = "PLACE")]
@@ -101,7 +101,7 @@ impl BackupLocation {
                 Address::Bucket(bucket(&url, credentials).map_err(|error| refused(&error.to_string()))?)
             }
             Location::Url(_) => {
-                return Err(refused("must be the path of a folder, or s3://BUCKET/PREFIX?endpoint=URL"));
+                return Err(refused("must be the path of a directory, or s3://BUCKET/PREFIX?endpoint=URL"));
             }
         };
         let Some(keys) = settings.backup_key_file.checked(|file| read_keys(&file))? else {

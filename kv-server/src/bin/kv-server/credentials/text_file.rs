@@ -28,7 +28,7 @@ pub(crate) fn read(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
     let file = File::open(path).context("cannot be read")?;
     let metadata = file.metadata().context("cannot be read")?;
     if metadata.is_dir() {
-        bail!("is a folder: name a file in it");
+        bail!("is a directory: name a file in it");
     }
     let mode = metadata.mode() & 0o777;
     if content == Content::Secret && !is_private(mode, metadata.uid()) {
@@ -71,7 +71,7 @@ mod tests {
         for content in [Content::Public, Content::Secret] {
             assert_eq!(
                 read(folder.path(), content).unwrap_err().to_string(),
-                "is a folder: name a file in it"
+                "is a directory: name a file in it"
             );
         }
     }

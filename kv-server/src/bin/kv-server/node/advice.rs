@@ -78,7 +78,7 @@ impl Console {
         let next = match (advice, &self.etcd) {
             (Advice::Add(_), Some(etcd)) => format!("Check that it was added with:\n  {}", etcd.adding),
             (Advice::TakeBack(_), Some(etcd)) => format!(
-                "Stop it. To take it back, empty its folder and add it with these commands, and then start it with \
+                "Stop it. To take it back, empty its directory and add it with these commands, and then start it with \
                  --initial-cluster-state existing:\n  {}\n  {}",
                 self.set_aside(),
                 etcd.adding
@@ -122,7 +122,7 @@ impl Console {
             ),
             Advice::RegainQuorum(members) => format!(
                 "Start the other members ({}). If most are lost for good, \
-                 make a new cluster from the surviving folder that is furthest ahead, {GIVES_UP_ABSENT}: see \
+                 make a new cluster from the surviving directory that is furthest ahead, {GIVES_UP_ABSENT}: see \
                  `kv-server recover DIR --dry-run`",
                 members.join(", ")
             ),
@@ -138,7 +138,7 @@ impl Console {
             Advice::Revive(address) => format!(
                 "Keep the data of {address}: setting it aside gives up all writes since the swap. Start the other members \
                  of its cluster. If their data is lost, stop all members that print this line, restart {address} with \
-                 --force-new-cluster, and add them again with empty folders"
+                 --force-new-cluster, and add them again with empty directories"
             ),
             Advice::MountData(address) => format!(
                 "Stop this node, check that the right volume is mounted at {}, and start it again. If the cluster here is \
@@ -239,7 +239,9 @@ impl Console {
 fn remedies(absent: &[Absent]) -> String {
     let remedy = |member: &Absent| match member.obstacle {
         Obstacle::Silent => "Start every member with this program, and its UDP port open",
-        Obstacle::Empty => "Mount the volumes of the members without data, or put their folders of etcd back",
+        Obstacle::Empty => {
+            "Mount the volumes of the members without data, or put their directories of etcd back"
+        }
         Obstacle::Number(_) | Obstacle::List(_) => {
             "Give all members the same list, and each its own id or name"
         }

@@ -69,7 +69,7 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
         Refusal::OnlyEtcd => ONLY_ETCD.to_owned(),
         Refusal::EtcdBelow(name) => format!(
             "it has the data of etcd in {}. To take that over, give that path to `kv-server etcd` as --data-dir, or use \
-             `etcdctl snapshot save` and `kv-server restore`. If it is an old copy, move it out of the data folder",
+             `etcdctl snapshot save` and `kv-server restore`. If it is an old copy, move it out of the data directory",
             quoted(&data.join(name))
         ),
         // A database that cannot be imported must fail before anything has moved.
@@ -96,8 +96,8 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
             quoted(&data.join(name))
         ),
         Refusal::ForeignMark => format!(
-            "member/ comes from another data folder or an earlier time, but a node's data is beside member/, not in it. Put the \
-             whole data folder here. Files of etcd in it lack all writes since their import; to take them anyway, delete {MARK}. {keep}"
+            "member/ comes from another data directory or an earlier time, but a node's data is beside member/, not in it. Put the \
+             whole data directory here. Files of etcd in it lack all writes since their import; to take them anyway, delete {MARK}. {keep}"
         ),
         Refusal::MarkedAside(name) => format!(
             "member/ stands for the data that is now in {name}, because a node's data is beside member/, not in it. To go back to \
@@ -124,8 +124,8 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
             format!("{OCCUPIED}: stop its node, and run `{set_aside}` first")
         }
         Refusal::OlderSource(newer) => format!(
-            "{} has newer writes than the folder that you named, so nothing was recovered. Run this command with that path. To \
-             give its writes up instead, first move it out of the data folder",
+            "{} has newer writes than the directory that you named, so nothing was recovered. Run this command with that path. To \
+             give its writes up instead, first move it out of the data directory",
             quoted(&data.join(newer))
         ),
         Refusal::NoWayBack => NO_WAY_BACK.to_owned(),
@@ -151,9 +151,9 @@ const NAMED_MAX: usize = 5;
 const MIB: u64 = 1 << 20;
 const OCCUPIED: &str = "it is not empty, and nothing is overwritten";
 const ONLY_ETCD: &str = "it has the data of etcd. `kv-server etcd` with etcd's own flags takes that over, if --data-dir is the \
-                         folder that has member/. Otherwise start etcd, and run `etcdctl snapshot save FILE`, then \
+                         directory that has member/. Otherwise start etcd, and run `etcdctl snapshot save FILE`, then \
                          `kv-server restore FILE --id N --members LIST --data NEW`. If etcd no longer starts, FILE can be \
                          member/snap/db";
 const NO_WAY_BACK: &str = "member/ has no data of etcd, so etcd would start empty. To keep the data, start this cluster, run \
-                           `etcdctl snapshot save`, and restore that file into new folders with `etcdutl snapshot restore`. \
+                           `etcdctl snapshot save`, and restore that file into new directories with `etcdutl snapshot restore`. \
                            If `kv-server set-aside` has moved member/ with the data, you can move it back instead";

@@ -13,7 +13,7 @@ impl EtcdMember {
         // etcd's API has no id 0, and shows another one for that member.
         let id = id.filter(|id| *id > 0).map_or_else(|| "ID".to_owned(), |id| format!("{id:x}"));
         format!(
-            "To replace it, type these commands at another member, and start it with an empty folder and \
+            "To replace it, type these commands at another member, and start it with an empty directory and \
              --initial-cluster-state existing:\n  etcdctl member remove {id}\n  {}",
             self.adding
         )

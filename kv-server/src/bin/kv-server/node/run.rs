@@ -343,9 +343,9 @@ async fn start(
 /// Says why a start takes long, and completes if a signal ends it. A short start goes on to a clean stop instead.
 async fn attend_long_start(runtime: &Runtime, signals: &mut Signals) {
     runtime.sleep(LONG_START_TIME).await;
-    tracing::info!("reading the data folder; after a crash, that takes a few seconds per million keys");
+    tracing::info!("reading the data directory; after a crash, that takes a few seconds per million keys");
     let signal = signals.next().await;
-    tracing::info!(%signal, "stopped while reading the data folder");
+    tracing::info!(%signal, "stopped while reading the data directory");
 }
 
 fn not_rebuilt(folder: &Path, refusal: &str) -> Exit {

@@ -119,7 +119,7 @@ impl fmt::Display for Exit {
             Self::Folder { folder, error } | Self::Disk(OpenError::Unusable { folder, error }) => {
                 write!(
                     f,
-                    "data folder {}: {}{}",
+                    "data directory {}: {}{}",
                     folder.display(),
                     reason(folder, error),
                     remedy(folder, error)
@@ -133,7 +133,7 @@ impl fmt::Display for Exit {
             Self::Disk(error @ OpenError::Unfinished { .. }) => write!(
                 f,
                 "{error}. If its source is gone, run `kv-server set-aside DIR`. Then replace this member, or `recover` an \
-                 earlier set-aside-N in that folder"
+                 earlier set-aside-N in that directory"
             ),
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {

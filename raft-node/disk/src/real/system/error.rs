@@ -9,7 +9,7 @@ const MIB: u64 = 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The folder cannot be read or written.
-    #[error("data folder {}: {error}", .folder.display())]
+    #[error("data directory {}: {error}", .folder.display())]
     Unusable {
         /// Path of the folder.
         folder: PathBuf,
@@ -17,7 +17,7 @@ pub enum OpenError {
         error: io::Error,
     },
     /// Another process is using the folder.
-    #[error("data folder {}: another process uses it", .folder.display())]
+    #[error("data directory {}: another process uses it", .folder.display())]
     InUse {
         /// Path of the folder.
         folder: PathBuf,
@@ -25,7 +25,7 @@ pub enum OpenError {
     /// The creation of the folder as a [`NewFolder`](crate::real::NewFolder) was interrupted. It does not contain
     /// the data of a node.
     #[error(
-        "data folder {}: it was not finished when the command that made it was interrupted: type that command \
+        "data directory {}: it was not finished when the command that made it was interrupted: type that command \
          again, it begins anew",
         .folder.display()
     )]
@@ -34,7 +34,7 @@ pub enum OpenError {
         folder: PathBuf,
     },
     /// There is not enough free space to open the folder safely.
-    #[error("data folder {}: {free} bytes are free, {needed} are needed", .folder.display())]
+    #[error("data directory {}: {free} bytes are free, {needed} are needed", .folder.display())]
     NoSpace {
         /// Path of the folder.
         folder: PathBuf,
@@ -45,7 +45,7 @@ pub enum OpenError {
     },
     /// The folder does not contain a node's data yet, and its disk is too small for a new node.
     #[error(
-        "data folder {}: a new node needs {} MiB, and the disk has {} MiB",
+        "data directory {}: a new node needs {} MiB, and the disk has {} MiB",
         .folder.display(), .needed.div_ceil(MIB), .total / MIB
     )]
     TooSmall {
@@ -57,7 +57,7 @@ pub enum OpenError {
         needed: u64,
     },
     /// The database in the folder is damaged.
-    #[error("data folder {} is damaged: {what}", .folder.display())]
+    #[error("data directory {} is damaged: {what}", .folder.display())]
     Damaged {
         /// Path of the folder.
         folder: PathBuf,

@@ -11,7 +11,7 @@ pub(super) const CREDENTIALS: &str = "backup.credentials";
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct BackupArgs {
-    /// Turn backups on, to a folder that all machines share, or to s3://BUCKET/PREFIX
+    /// Turn backups on, to a directory that all machines share, or to s3://BUCKET/PREFIX
     #[arg(long, value_name = "TARGET", conflicts_with_all = ["add", "client", "renew"])]
     backup_to: Option<String>,
     /// File with the credentials for S3, which is copied for each machine
@@ -38,10 +38,10 @@ impl BackupArgs {
                 .map_err(|problem| refused(&problem.to_string()))?;
         } else if !Path::new(target).is_absolute() {
             return Err(refused(
-                "must be s3://BUCKET/PREFIX, or the absolute path of a folder that all machines share",
+                "must be s3://BUCKET/PREFIX, or the absolute path of a directory that all machines share",
             ));
         } else if file.is_some() {
-            return Err(refused("is a folder, which needs no --backup-credentials-file"));
+            return Err(refused("is a directory, which needs no --backup-credentials-file"));
         }
         Ok(Some(Backups { target: target.clone(), credentials: file.map(read_credentials).transpose()? }))
     }

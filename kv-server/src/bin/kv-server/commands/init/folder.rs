@@ -34,7 +34,7 @@ impl Folder {
     /// Opens an empty folder, which is created if it is missing.
     pub(super) fn create(path: &Path) -> Result<Self, Exit> {
         if path.exists() && !path.is_dir() {
-            return Err(refusal(path, "it is not a folder"));
+            return Err(refusal(path, "it is not a directory"));
         }
         create_private(path).map_err(at(path))?;
         let folder = Self::lock(path)?;
@@ -47,7 +47,7 @@ impl Folder {
             if entry.map_err(at(path))?.file_name() != UNFINISHED {
                 return Err(refusal(
                     path,
-                    "it is not empty, and nothing is overwritten: name a new folder with --dir",
+                    "it is not empty, and nothing is overwritten: name a new directory with --dir",
                 ));
             }
         }
@@ -60,7 +60,7 @@ impl Folder {
             Ok(_) => Self::lock(path),
             Err(error) if error.kind() == ErrorKind::NotFound => Err(refusal(
                 path,
-                "it has no cluster: name the folder that `kv-server init` wrote with --dir",
+                "it has no cluster: name the directory that `kv-server init` wrote with --dir",
             )),
             Err(error) => Err(at(path)(error)),
         }

@@ -76,7 +76,7 @@ impl Members {
         let Some(last) = found.last() else {
             return Err(folder::refusal(
                 folder.path(),
-                "it has no folder of a machine: copy them back into it",
+                "it has no directory of a machine: copy them back into it",
             ));
         };
         let mut inherited = last.other.clone();
@@ -173,7 +173,7 @@ impl Members {
         let mut text = format!(
             "# Settings of node {id}. `man kv-server-run` describes them, and `kv-server run --check --config FILE` checks them.\n\
              \n\
-             # Relative paths start at the folder of this file.\n\
+             # Relative paths start at the directory of this file.\n\
              relative_to_file = true\n\
              \n\
              id = {id}\n\
@@ -225,7 +225,7 @@ impl Members {
         let endpoints: Vec<String> =
             self.machines.iter().map(|machine| machine.address.to_string()).collect();
         format!(
-            "# Settings of kv-client and of the Python client. Relative paths start at the folder of this file.\n\
+            "# Settings of kv-client and of the Python client. Relative paths start at the directory of this file.\n\
              endpoints = {}\n\
              key_file = \"cluster.key\"\n",
             Value::from(endpoints)
@@ -279,7 +279,7 @@ impl Found {
     }
 }
 
-const BACKUPS_OFF: &str = "# To turn backups on, name the same S3 bucket or shared folder on all machines.\n\
+const BACKUPS_OFF: &str = "# To turn backups on, name the same S3 bucket or shared directory on all machines.\n\
                            # backup_to = \"s3://BUCKET/PREFIX\"\n\
                            # backup_credentials_file = \"backup.credentials\"\n";
 

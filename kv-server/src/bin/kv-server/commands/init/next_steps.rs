@@ -17,7 +17,7 @@ const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
 pub(super) fn created(folder: &Folder, machines: &[Machine], validity: Validity) -> String {
     let admin = folder.path().join(ADMIN);
     let mut text =
-        format!("{}: a folder for each machine, and `{ADMIN}` for you.\n", folder.path().display());
+        format!("{}: a directory for each machine, and `{ADMIN}` for you.\n", folder.path().display());
     if machines.len() < 3 {
         text += "With fewer than three machines, the cluster stops when one of them fails.\n";
     }
@@ -70,7 +70,7 @@ pub(super) fn client_added(
 ) -> String {
     let place = folder.path().join(place);
     let mut text = format!(
-        "{}: a certificate for the user `{user}`, which ends on {}. Copy the folder to the client.\n",
+        "{}: a certificate for the user `{user}`, which ends on {}. Copy the directory to the client.\n",
         place.display(),
         validity.last_day()
     );
@@ -147,7 +147,7 @@ fn start(folder: &Folder, machines: &[Machine]) -> String {
         }
     }
     text += &format!(
-        "\nWithout the package, copy a machine's folder to any place on it, and type there:\n\n  \
+        "\nWithout the package, copy a machine's directory to any place on it, and type there:\n\n  \
          kv-server run --config {SETTINGS_FILE} --data DIR\n"
     );
     if let Some(machine) = machines.first() {

@@ -150,7 +150,7 @@ fn restored_text(verified: &Verified, data: &Path, founded: Option<Founded>, fir
     match founded {
         Some(Founded { cluster, revision, .. }) => format!(
             "{}{data}: first member of the new cluster {cluster:032x}; revisions continue above {revision}\n\
-             Start all nodes as usual. The others join by themselves, with empty folders\n",
+             Start all nodes as usual. The others join by themselves, with empty directories\n",
             verified.text("is restored"),
         ),
         None => format!(

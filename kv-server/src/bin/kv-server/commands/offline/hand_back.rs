@@ -13,7 +13,7 @@ use crate::process::{output, owner};
 /// Flags of `kv-server hand-back`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct HandBackArgs {
-    /// Data folder of a stopped node that has taken over from etcd. The node's data stays in it
+    /// Data directory of a stopped node that has taken over from etcd. The node's data stays in it
     #[arg(value_name = "DIR")]
     data: PathBuf,
     /// Only show how many revisions etcd would lack
@@ -30,7 +30,7 @@ pub(crate) fn hand_back(HandBackArgs { data, dry_run }: &HandBackArgs) -> Result
     if !dry_run {
         owner::act_for(data)?;
         folder.hand_back().map_err(failed)?;
-        next = "etcd can now start in this folder. Run this command on every member first.";
+        next = "etcd can now start in this directory. Run this command on every member first.";
     }
 
     // Damage may be the reason for going back, so it only keeps the revisions from being counted.
@@ -49,7 +49,7 @@ pub(crate) fn hand_back(HandBackArgs { data, dry_run }: &HandBackArgs) -> Result
         WayBack::Unserved => "no revision of this node, whose current data has not served".to_owned(),
         WayBack::SinceSwap(first) => format!("{} since the swap, {UNCOUNTED}", count_since(first)?),
         WayBack::AtLeastSince(first) => format!("at least {}, {UNCOUNTED}", count_since(first)?),
-        WayBack::SetAside => "all writes that only the set-aside folders have".to_owned(),
+        WayBack::SetAside => "all writes that only the set-aside directories have".to_owned(),
         WayBack::SinceSnapshot => "all writes after the snapshot that was restored into member/".to_owned(),
     };
     output::print(&format!(

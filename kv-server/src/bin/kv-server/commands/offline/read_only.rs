@@ -66,7 +66,7 @@ fn make_scratch(original: &Original, folder: &Path) -> io::Result<TempDir> {
     let others = [Path::new("/var/tmp"), Path::new("/dev/shm"), &folder.join(".."), folder];
     others.into_iter().find_map(|place| make_in(place).ok()).ok_or_else(|| {
         io::Error::other(format!(
-            "reading it needs a temporary copy of its index, and {} cannot take that ({error}): name another folder in TMPDIR",
+            "reading it needs a temporary copy of its index, and {} cannot take that ({error}): name another directory in TMPDIR",
             preferred.display()
         ))
     })

@@ -178,7 +178,7 @@ pub(super) fn salvage(data: &Path, last_log: Option<LogPosition>, format: Format
 }
 
 /// End of the report of a dry run.
-const CHOICE: &str = "Choose the folder whose log ends last: the highest term, then the highest index.\nNothing was changed.\n";
+const CHOICE: &str = "Choose the directory whose log ends last: the highest term, then the highest index.\nNothing was changed.\n";
 
 pub(super) fn snapshot(file: &Path, summary: &SnapshotSummary, format: Format) -> Result<(), Exit> {
     let SnapshotSummary { size, cluster, applied, revision, time_ms, rows } = summary;

@@ -14,7 +14,7 @@ use crate::process::{output, owner};
 /// Flags of `kv-server set-aside`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct SetAsideArgs {
-    /// Data folder of a stopped node. Nothing is deleted: the data moves to DIR/set-aside-N
+    /// Data directory of a stopped node. Nothing is deleted: the data moves to DIR/set-aside-N
     #[arg(value_name = "DIR")]
     data: PathBuf,
 }

@@ -334,7 +334,7 @@ impl Sheet {
         writer.gauge("kv_revision_oldest", "Oldest revision that can be read", self.node.revision_oldest)?;
         writer.gauge("kv_format_level", "Format level of the data", u64::from(self.node.format_level))?;
         if let Some(size) = self.data_size {
-            writer.gauge("kv_data_bytes", "Size of the data folder", size)?;
+            writer.gauge("kv_data_bytes", "Size of the data directory", size)?;
         }
         if let Some(space) = self.node.space {
             writer.gauge("kv_disk_free_bytes", "Free space for new data", space.free)?;
@@ -488,7 +488,7 @@ impl Sheet {
         let disk_limit = space.map(|space| size + space.free.saturating_sub(space.reserve()));
         writer.gauge_if(
             "etcd_server_quota_backend_bytes",
-            "Value of `--quota-backend-bytes`. Without a quota, the size of the data folder above which writes \
+            "Value of `--quota-backend-bytes`. Without a quota, the size of the data directory above which writes \
              are refused",
             quota.or(disk_limit),
         )
