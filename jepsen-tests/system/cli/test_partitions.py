@@ -43,7 +43,7 @@ def test_all_commands_agree_about_an_isolated_leader(cluster: Cluster) -> None:
 def test_a_fault_ends_by_itself_and_leaves_the_others(cluster: Cluster) -> None:
     cluster.kv("fault", "delay", "5ms", 3, says="node 1 <-> node 3: 5 ms delay")
     cluster.kv("fault", "split", 1, 2, "--for=8s", says="node 2 <-> node 3: cut, for 8 s")
-    eventually("no quorum", lambda: cluster.kv("status", "--check", code=5, says="node 2 does not reach node 1 or node 3"))
+    eventually("no quorum", lambda: cluster.kv("status", "--check", code=5, says="node 2 cannot reach node 1 or node 3"))
     eventually("a healthy cluster", lambda: cluster.kv("status", "--check"))
     assert [it["delay_us"] for it in cluster.kv("fault", "show", "--output=json").json()["faults"]] == [5_000] * 4
 
@@ -105,6 +105,6 @@ def test_one_name_makes_all_commands_speak_of_members(rig: Rig) -> None:
     cluster.kv("fault", "isolate", "oak", says="member 1 <-> member oak: cut")
 
     for command in "status", "slow":
-        said = eventually(command, partial(cluster.kv, command, says="member oak does not reach member 1 or member 3"))
+        said = eventually(command, partial(cluster.kv, command, says="member oak cannot reach member 1 or member 3"))
         assert not re.search(r"[Nn]ode \d", said.stdout), said.stdout
     cluster.kv("slow", matches=r"\n oak ")

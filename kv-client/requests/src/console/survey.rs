@@ -169,7 +169,7 @@ impl<'a> Survey<'a> {
                     && !has_just_started(to)
                 {
                     sentences.push(format!(
-                        "{} does not reach {} ({})",
+                        "{} cannot reach {} ({})",
                         names(from.id),
                         names(to.id),
                         to.address

@@ -17,7 +17,7 @@ use crate::cli::common::context::Context;
 use crate::cli::io::output::{note, print_json, print_line};
 use crate::cli::{Exit, Format};
 
-/// Follow a change of the cluster's key (see kv-server keygen --add)
+/// Monitor a rotation of the cluster key (see kv-server keygen --add)
 #[derive(Debug, Args)]
 pub(crate) struct Key {
     #[command(subcommand)]

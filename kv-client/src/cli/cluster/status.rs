@@ -213,7 +213,7 @@ fn overview(asked: &[NodeAnswer<api::Status>], roster: &Roster) -> Vec<String> {
                 continue;
             }
             description.unreached.retain(|link| *link != Link { from: status.id, to: member.id });
-            explained.push(format!("{} does not reach {}: {cause}", name(status.id), name(member.id)));
+            explained.push(format!("{} cannot reach {}: {cause}", name(status.id), name(member.id)));
         }
     }
     [vec![description.leadership(&name)], explained, description.problems(&name)].concat()
@@ -643,11 +643,11 @@ mod tests {
         let counters =
             [("unreached_voter_2", 1), ("unreached_voter_3", 1), (&cause, number), ("injected_cut_3_1", 1)];
         set_counters(&mut nodes[0], &counters[..3]);
-        let explained = format!("node 1 does not reach node 3: {}", Unreachable::Mtu);
-        assert_eq!(overview(&nodes, &Roster::default())[1..], [&explained, "node 1 does not reach node 2"]);
+        let explained = format!("node 1 cannot reach node 3: {}", Unreachable::Mtu);
+        assert_eq!(overview(&nodes, &Roster::default())[1..], [&explained, "node 1 cannot reach node 2"]);
 
         set_counters(&mut nodes[0], &counters);
-        assert_eq!(overview(&nodes, &Roster::default())[1..], ["node 1 does not reach node 2 or node 3"]);
+        assert_eq!(overview(&nodes, &Roster::default())[1..], ["node 1 cannot reach node 2 or node 3"]);
     }
 
     #[test]

@@ -22,7 +22,7 @@ impl State {
             if notice.news == PathNews::BatchesLost && self.batch_reports.is_due(now) {
                 tracing::info!(
                     peer = %notice.remote,
-                    "batches of datagrams (GSO) get lost while single ones arrive, so this path gets single ones"
+                    "batches of datagrams (GSO) are lost while single ones arrive, so batching is now off for this path"
                 );
             }
             if let Some((address, _)) = self.outgoing.iter().find(|(_, conn)| **conn == notice.conn) {
@@ -43,7 +43,7 @@ impl State {
         let info = self.endpoint.connection(back)?;
         let bypass = self.paths.bypass(now, address, &info)?;
         if bypass.is_new {
-            tracing::info!(%address, from = %info.remote, "no answer at this address, so the peer is called over its own connection");
+            tracing::info!(%address, from = %info.remote, "no answer at this address, so calls now use the connection that the peer opened");
             self.announce_return_path(address, info.remote);
             self.give_up_unless_with(now, address, info.client_id);
         }

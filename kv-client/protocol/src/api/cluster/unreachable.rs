@@ -69,19 +69,19 @@ fn name(node: u64) -> String {
 impl fmt::Display for Unreachable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Silent => "it does not run, or a firewall has blocked its UDP port",
+            Self::Silent => "it is not running, or a firewall has blocked its UDP port",
             Self::Unresolved => "its host name has no address",
             Self::UdpBlocked => {
                 "its port is open for TCP but not for UDP, so a firewall blocks UDP, or etcd still runs there"
             }
             Self::Mtu => "only small packets reach it, so raise the MTU of the path to at least 1280",
-            Self::OtherKey => "it runs but completes no handshake, as with another key, a key on one side only, or a small MTU on the way back",
+            Self::OtherKey => "it is running, but the handshake fails: it was started with another key, only one side has a key, or the MTU of the return path is too small",
             Self::Certificate => "a peer certificate is refused, and the log says why",
             Self::Forbidden => "the local firewall refuses to send UDP there",
             Self::NoRoute => "there is no route to it",
             Self::NotSent => "the sends fail, and the sender's log says why",
             Self::Refused => "nothing listens at that UDP port, or a firewall rejects it",
-            Self::OwnPort => "it answers other ports, but not that of the node, as with stale NAT entries in both directions",
+            Self::OwnPort => "it answers other source ports but not the node's own, which suggests stale NAT entries in both directions",
             Self::OtherSource => "its answers come from another address, which the caller's log names",
         })
     }

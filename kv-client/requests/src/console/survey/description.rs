@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{Names, SILENCE_MS_MAX, Survey, counter, disk_problem, unreached_voter};
 use crate::api::{Member, Role, Status};
 
-/// Who leads, who does not reach whom, and who is not ready. It is also its JSON.
+/// Who leads, who cannot reach whom, and who is not ready. It is also its JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Description {
     /// Leader that a quorum follows. It need not have answered itself.
@@ -158,12 +158,12 @@ impl Description {
         }
     }
 
-    /// Returns a sentence for each node that does not reach others, and for each that is not ready.
+    /// Returns a sentence for each node that cannot reach others, and for each that is not ready.
     pub fn problems(&self, names: Names<'_>) -> Vec<String> {
         let mut sentences = Vec::new();
         for links in self.unreached.chunk_by(|one, next| one.from == next.from) {
             let others: Vec<String> = links.iter().map(|link| names(link.to)).collect();
-            sentences.push(format!("{} does not reach {}", names(links[0].from), others.join(" or ")));
+            sentences.push(format!("{} cannot reach {}", names(links[0].from), others.join(" or ")));
         }
         sentences
             .extend(self.not_ready.iter().map(|it| format!("{} is not ready: {}", names(it.id), it.reason)));
@@ -196,7 +196,7 @@ pub(super) fn why_not_ready(status: &Status) -> String {
     } else if let Some(problem) = disk_problem(status) {
         format!("it {problem}")
     } else if status.leader.is_none() {
-        "it hears no leader that has a quorum".to_owned()
+        "it has no contact with a leader that has a quorum".to_owned()
     } else {
         "it does not keep up with the leader's log".to_owned()
     }

@@ -15,7 +15,7 @@ pub(super) fn loss(asked: &[NodeAnswer<Status>], roster: &Roster) -> Option<Stri
         return None;
     }
 
-    let headline = if is_certain { "THE QUORUM IS LOST" } else { "NO QUORUM ANSWERS" };
+    let headline = if is_certain { "THE QUORUM IS LOST" } else { "CANNOT REACH A QUORUM" };
     let mut lines = vec![format!("{headline}: {count}.")];
     for mut sentence in advice {
         sentence[..1].make_ascii_uppercase();

@@ -45,7 +45,7 @@ pub(super) fn added(folder: &Folder, machines: &[Machine], validity: Validity) -
     for Machine { folder: name, id, .. } in machines {
         let place = folder.path().join(name);
         text +=
-            &format!("{}: node {id}; its certificate ends on {}.\n", place.display(), validity.last_day());
+            &format!("{}: node {id}; its certificate expires on {}.\n", place.display(), validity.last_day());
     }
     text += &start(folder, machines);
     let settings = folder.path().join(ADMIN).join(CLIENT_SETTINGS_FILE);
@@ -70,7 +70,7 @@ pub(super) fn client_added(
 ) -> String {
     let place = folder.path().join(place);
     let mut text = format!(
-        "{}: a certificate for the user `{user}`, which ends on {}. Copy the directory to the client.\n",
+        "{}: a certificate for the user `{user}`, which expires on {}. Copy the directory to the client.\n",
         place.display(),
         validity.last_day()
     );
@@ -147,7 +147,7 @@ fn start(folder: &Folder, machines: &[Machine]) -> String {
         }
     }
     text += &format!(
-        "\nWithout the package, copy a machine's directory to any place on it, and type there:\n\n  \
+        "\nWithout the package, copy a machine's directory to that machine, and run this in it:\n\n  \
          kv-server run --config {SETTINGS_FILE} --data DIR\n"
     );
     if let Some(machine) = machines.first() {
