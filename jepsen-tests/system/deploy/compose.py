@@ -76,8 +76,8 @@ class Compose:
 
     def shell(self, block: str, code: int = 0) -> Ended:
         """Runs commands of the manual in the scenario's folder."""
-        functions = f'docker() {{ [ "$1" = compose ] && shift && {self._program[0]} "$@"; }}\nsudo() {{ "$@"; }}\n'
-        script = functions + must_succeed(block)
+        docker = f'if [ "$1" = compose ]; then shift; {self._program[0]} "$@"; else command docker "$@"; fi'
+        script = f'docker() {{ {docker}; }}\nsudo() {{ "$@"; }}\n{must_succeed(block)}'
         return self.rig.run("bash", "-ec", script, code=code, env=self.env, seconds=BUILD_SECONDS)
 
     def run(self, *arguments: object, code: int = 0) -> Ended:

@@ -44,6 +44,12 @@ def test_applications_on_both_sides_follow_the_member_list(rig: Rig, compose: Co
         assert f"http://127.0.0.1:{7379 + node} is healthy" in outside
 
 
+def test_a_crashed_node_catches_up(compose: Compose) -> None:
+    follow(compose, "Read the logs, and crash a node")
+    stale_get = ["get", "b", "--consistency=stale", "--endpoints=node3:7301"]
+    eventually("the write at node 3", lambda: compose.cli(*stale_get) == "2")
+
+
 def test_files_belong_to_the_user(compose: Compose) -> None:
     follow(compose, "Files")
     assert (compose.files / "keys.jsonl").stat().st_uid == USER
@@ -103,6 +109,7 @@ def test_a_key_and_no_http_port_shut_strangers_out(rig: Rig, compose: Compose) -
     compose.wait()
 
     assert compose.cli("get", "a") == "1"
+    assert rig.run(rig.kv_client, "get", "a", "--key-file=cluster.key", "--timeout=60s").stdout.strip() == "1"
     assert rig.run(rig.kv_client, "get", "a", "--timeout=2s", code=None).code != 0
     for port in (7380, 7381, 7382):
         assert rig.run("curl", "-fsS", f"http://127.0.0.1:{port}/kv/a", code=None).code != 0
