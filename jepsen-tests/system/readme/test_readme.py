@@ -59,9 +59,13 @@ def test_the_rust_example(rig: Rig) -> None:
 def test_the_python_and_curl_examples(rig: Rig) -> None:
     rig.start("dev", rig.kv_server, "dev", "--data", rig.folder).wait_for_output("^ready: ")
 
+    library = {"PYTHONPATH": TOP / "kv-client/python"}
     code = code_block("python", PROGRAMS)
-    python = rig.run(sys.executable, "-c", code, env={"PYTHONPATH": TOP / "kv-client/python"})
+    python = rig.run(sys.executable, "-c", code, env=library)
     assert python.stdout.splitlines() == commented_output(code)
+
+    call = code_block("python", "From Python", "rpc-core/README.md")
+    rig.run(sys.executable, "-c", call, env=library, matches=r"\d+\.\d+\.\d+")
 
     for command in commands("curl", CLIENTS):
         type_line(rig, command)

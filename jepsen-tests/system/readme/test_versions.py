@@ -1,9 +1,9 @@
 """The versions of this project that the manual and the packages name."""
 
 import re
-import tomllib
 
 import pytest
+import tomllib
 from rig import TOP, Rig
 
 pytestmark = pytest.mark.gate

@@ -1,4 +1,4 @@
-//! Snapshot files of etcd 3.4 to 3.6, as `etcdctl snapshot save` writes and `etcdutl snapshot restore` takes them.
+//! Snapshot files of etcd 3.4 to 3.7, as `etcdctl snapshot save` writes and `etcdutl snapshot restore` takes them.
 //!
 //! ```text
 //! file       a database of bbolt (bolt.rs) | SHA-256 of it, 32 bytes, which a copy of `member/snap/db` lacks

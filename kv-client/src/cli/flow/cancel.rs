@@ -12,7 +12,7 @@ use crate::cli::io::output::note;
 
 /// Undo the steps of flows, as after an error, and end them
 ///
-/// The flows end as abandoned, with the reason. With options instead of ids, all flows are cancelled that `flow
+/// The flows end as abandoned, with the reason. With options instead of ids, all flows are canceled that `flow
 /// list` prints with the same options. A flow that has nothing to undo ends even if no worker serves its kind.
 #[derive(Debug, Args)]
 pub(super) struct Cancel {

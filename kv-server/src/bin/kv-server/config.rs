@@ -217,7 +217,7 @@ pub(crate) struct RunArgs {
     /// Size of the earlier versions of keys that the cluster keeps, from 1MiB to 64GiB [default: 64MiB, and more for
     /// the last 10 minutes]
     ///
-    /// Each version takes about 100 bytes of memory on every node. Set it on all members: the leader's value applies,
+    /// Each version takes 120 to 200 bytes of memory on every node. Set it on all members: the leader's value applies,
     /// and stays if the setting is removed.
     #[arg(long, value_name = "SIZE")]
     pub(crate) history_size: Option<String>,

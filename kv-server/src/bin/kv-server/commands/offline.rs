@@ -64,7 +64,7 @@ pub(crate) struct VerifyArgs {
 #[derive(Clone, Debug, Args)]
 #[command(group = clap::ArgGroup::new("source").args(["file", "until"]).required(true))]
 pub(crate) struct RestoreArgs {
-    /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.6 from `etcdctl snapshot save` or
+    /// Snapshot file from `kv-client snapshot save`, or of etcd 3.4 to 3.7 from `etcdctl snapshot save` or
     /// `member/snap/db`. It may be packed with gzip or zip; `-` reads stdin. What is packed or comes from a pipe is
     /// first copied to the disk of the data directory, and verified there. Without it, --until selects a backup
     #[arg(conflicts_with_all = ["cluster", "backup_to"])]
