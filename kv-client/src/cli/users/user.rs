@@ -41,7 +41,7 @@ enum Verb {
         #[arg(long, value_name = "FILE")]
         new_key: Option<PathBuf>,
     },
-    /// Add a user for an application, with rights for a prefix, and write a folder with its key and its client.toml
+    /// Add a user for an application, with rights for a prefix, and write a directory with its key and its client.toml
     AddApp(Application),
     /// Remove a user
     Delete {

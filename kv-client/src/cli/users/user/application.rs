@@ -31,7 +31,7 @@ pub(super) struct Application {
     /// Give it this existing role instead, for example to replace the credentials of another user
     #[arg(long)]
     role: Option<String>,
-    /// New folder for its key and its client.toml [default: NAME]
+    /// New directory for its key and its client.toml [default: NAME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
