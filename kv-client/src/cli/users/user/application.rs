@@ -31,7 +31,7 @@ pub(super) struct Application {
     /// Give it this existing role instead, for example to replace the credentials of another user
     #[arg(long)]
     role: Option<String>,
-    /// New folder for its key and its client.toml [default: NAME]
+    /// New directory for its key and its client.toml [default: NAME]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
@@ -76,7 +76,7 @@ impl Application {
         let folder = self.dir.clone().or_else(|| is_plain.then(|| PathBuf::from(&self.name)));
         folder.ok_or_else(|| {
             Exit::Usage.because(format_args!(
-                "{:?} cannot be the name of a folder: choose one with --dir",
+                "{:?} cannot be the name of a directory: choose one with --dir",
                 self.name
             ))
         })
