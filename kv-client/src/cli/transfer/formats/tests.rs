@@ -389,7 +389,7 @@ fn no_key_leads_out_of_a_folder() {
     {
         assert!(check(&[key]).is_err(), "{key}");
     }
-    assert!(check(&["a", "a-b", "a/b"]).unwrap_err().to_string().contains("both a file and the folder"));
+    assert!(check(&["a", "a-b", "a/b"]).unwrap_err().to_string().contains("both a file and the directory"));
 }
 
 #[test]
