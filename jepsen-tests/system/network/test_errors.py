@@ -17,8 +17,8 @@ REFUSAL = "firewall refuses"
 def assert_both_clients_name(cause: str, machine: Machine, endpoint: str) -> None:
     rig = machine.rig
     variables = {"KV_ENDPOINTS": endpoint, "KV_TIMEOUT": f"{scaled(2000):.0f}ms"}
-    python = rig.run(*machine.enter, *application(1), env=variables, says=cause)
-    rust = rig.run(*machine.enter, rig.kv_client, "get", "a", env=variables, code=5, says=cause)
+    python = rig.run(*machine.enter, *application(1), env=variables, matches=cause)
+    rust = rig.run(*machine.enter, rig.kv_client, "get", "a", env=variables, code=5, matches=cause)
     for client in (python, rust):
         assert not re.search(r"\bkey\b", client.output), "the cause replaces the guess about the key"
 
@@ -26,7 +26,8 @@ def assert_both_clients_name(cause: str, machine: Machine, endpoint: str) -> Non
 def test_clients_name_a_missing_route(rig: Rig) -> None:
     client = Machine(rig, CLIENT)
     client.ip("route delete 198.18.0.0/15")
-    assert_both_clients_name("Network is unreachable", client, f"198.18.1.1:{PORT}")
+    # glibc says "Network is unreachable", and musl "Network unreachable".
+    assert_both_clients_name("Network (is )?unreachable", client, f"198.18.1.1:{PORT}")
 
 
 def test_clients_name_a_refusal_by_their_firewall(rig: Rig) -> None:
