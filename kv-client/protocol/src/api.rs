@@ -89,6 +89,8 @@ pub use self::leases::lease::{
 pub use self::leases::lease_keys::{
     KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
 };
+#[doc(hidden)]
+pub use self::leases::ttl_events::{ChangeId, TTL_EVENTS_MAX, TtlEvent, TtlEventsReply, TtlEventsRequest};
 pub use auth::{
     ADDRESS, Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion,
     AuthToken, CALLER, Caller, Credentials, KvAuth, KvAuthClient, LOGIN, Login, NAME_SIZE_MAX,

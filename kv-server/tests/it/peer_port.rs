@@ -88,7 +88,7 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
             KvClient: connections faults;
             KvAuditClient: audit history;
             KvAuthClient: auth auth_change authenticate;
-            KvExtensionsClient: changes_part increment increment_with member_faults space wait;
+            KvExtensionsClient: changes_part increment increment_with member_faults space ttl_events wait;
             KvFollowClient: follow_order follow_inspect;
             KvLeaseKeysClient: lease_keys;
             KvPastClient: past_keys;

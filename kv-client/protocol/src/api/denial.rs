@@ -59,6 +59,20 @@ impl<'a> Denial<'a> {
         Some(with_fields.unwrap_or_else(|| Self::plain(reason)))
     }
 
+    /// Returns whether the client lacks a right or a valid login, as opposed to a mistake or the state of the cluster.
+    pub fn is_about_rights(self) -> bool {
+        match self {
+            Self::Auth { error, .. } => matches!(
+                error,
+                AuthError::PermissionDenied
+                    | AuthError::UserEmpty
+                    | AuthError::Failed
+                    | AuthError::InvalidToken
+            ),
+            other => other == Self::UnknownKey,
+        }
+    }
+
     fn auth(reason: &'a str) -> Option<Self> {
         AuthError::ALL.into_iter().find_map(|error| match reason.strip_prefix(error.text())? {
             "" => Some(Self::Auth { error, details: None }),

@@ -5,7 +5,7 @@ use rpc_core::rpc::{Ctx, Never};
 use super::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, MemberFaults, MemberFaultsRequest,
     MemberLoad, PartReply, PartRequest, QuotasReply, SpaceReply, SpaceRequest, TraceRequest, TraceSplits,
-    WaitReply, WaitRequest,
+    TtlEventsReply, TtlEventsRequest, WaitReply, WaitRequest,
 };
 
 /// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
@@ -48,6 +48,10 @@ pub trait KvExtensions {
     /// Returns the parts of the proposals in a trace.
     #[rpc(idempotent)]
     async fn trace_splits(&self, ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never>;
+
+    /// Returns for each change whether it was an expiry, or has removed the time to live of its key.
+    #[rpc(idempotent)]
+    async fn ttl_events(&self, ctx: Ctx, request: TtlEventsRequest) -> Result<TtlEventsReply, KvError>;
 
     /// Changes a wait set, or waits for it. Returns `None` if the node does not have the set at that version.
     #[rpc(idempotent)]

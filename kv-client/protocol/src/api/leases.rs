@@ -3,3 +3,4 @@
 pub(super) mod candidates;
 pub(super) mod lease;
 pub(super) mod lease_keys;
+pub(super) mod ttl_events;

@@ -32,9 +32,9 @@ impl MethodClass {
             "kv.audit" | "kv.authenticate" | "kv.changes" | "kv.changes_part" | "kv.close_session"
             | "kv.commit" | "kv.commit_with" | "kv.get" | "kv.history" | "kv.increment"
             | "kv.increment_with" | "kv.lease_keys" | "kv.leases" | "kv.open_session" | "kv.past_keys"
-            | "kv.range" | "kv.read" | "kv.renew" | "kv.resolve" | "kv.space" | "kv.user_keys"
-            | "kv.versions" | "kv.wait" | "kv.watch" | "kv.write" | "rpc.cddl" | "rpc.describe"
-            | "rpc.method" => Some(Self::Client),
+            | "kv.range" | "kv.read" | "kv.renew" | "kv.resolve" | "kv.space" | "kv.ttl_events"
+            | "kv.user_keys" | "kv.versions" | "kv.wait" | "kv.watch" | "kv.write" | "rpc.cddl"
+            | "rpc.describe" | "rpc.method" => Some(Self::Client),
 
             _ => None,
         }

@@ -3,7 +3,7 @@
 use kv_client_protocol::api::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, KvError, KvExtensions, MemberFaults,
     MemberFaultsRequest, MemberLoad, PartReply, PartRequest, QuotasReply, SpaceReply, SpaceRequest,
-    TraceRequest, TraceSplits, WaitReply, WaitRequest,
+    TraceRequest, TraceSplits, TtlEventsReply, TtlEventsRequest, WaitReply, WaitRequest,
 };
 use rpc_core::rpc::{Ctx, Never};
 
@@ -44,6 +44,10 @@ impl KvExtensions for Service {
 
     async fn trace_splits(&self, _ctx: Ctx, request: TraceRequest) -> Result<TraceSplits, Never> {
         Ok(self.running.wait().await.splits_of(request.trace))
+    }
+
+    async fn ttl_events(&self, ctx: Ctx, request: TtlEventsRequest) -> Result<TtlEventsReply, KvError> {
+        self.serve_ttl_events(ctx, request).await
     }
 
     async fn wait(&self, ctx: Ctx, request: WaitRequest) -> Result<Option<WaitReply>, KvError> {

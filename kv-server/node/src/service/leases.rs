@@ -3,6 +3,7 @@
 pub(super) mod lease_keys;
 pub(super) mod list;
 mod renewals;
+pub(super) mod ttl_events;
 
 /// Renewals that wait for their log entry.
 #[derive(Default)]

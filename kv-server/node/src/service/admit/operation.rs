@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_client_protocol::api::{
     AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
-    WaitRequest, WriteOp, check_key,
+    TtlEventsRequest, WaitRequest, WriteOp, check_key,
 };
 use kv_port::Error;
 use kv_port::txn::{Op, Put, Txn};
@@ -40,6 +40,8 @@ pub(crate) enum Operation<'a> {
     /// Extends the leases with these ids.
     Renew(&'a [u64]),
     Leases(&'a LeasesRequest),
+    /// Looks up changes, and checks the rights for each key itself.
+    TtlEvents(&'a TtlEventsRequest),
     Auth(&'a AuthQuestion),
     AuthChange(&'a AuthChange),
     /// Asks for a token for the user with this name.
@@ -107,6 +109,7 @@ impl Operation<'_> {
             | Self::WriteTxn(_)
             | Self::Renew(_)
             | Self::Leases(_)
+            | Self::TtlEvents(_)
             | Self::Auth(_)
             | Self::AuthChange(_)
             | Self::Quotas
@@ -122,7 +125,8 @@ impl Operation<'_> {
             Self::Commit(transaction, _) => Some(Load::Write(transaction.size())),
             Self::Get(_) | Self::Leases(LeasesRequest { limit: ..=1, .. }) => Some(Load::Key),
             Self::Range(keys) | Self::Read(keys) => Some(Load::of_read(keys)),
-            Self::Versions(_) | Self::Leases(_) => Some(Load::Range),
+            Self::TtlEvents(request) if request.changes.len() <= 1 => Some(Load::Key),
+            Self::Versions(_) | Self::Leases(_) | Self::TtlEvents(_) => Some(Load::Range),
             Self::ReadTxn(txn) => Some(match (&txn.compare[..], &txn.success[..]) {
                 ([], [Op::Range(range)]) => Load::of_read(&range.keys),
                 _ => Load::Range,
@@ -170,6 +174,7 @@ impl Operation<'_> {
             Self::Commit(..) | Self::WriteTxn(_) => "commit",
             Self::Renew(_) => "renew",
             Self::Leases(_) => "leases",
+            Self::TtlEvents(_) => "ttl_events",
             Self::Auth(_) => "auth",
             Self::AuthChange(_) => "auth_change",
             Self::Authenticate(_) => "authenticate",
@@ -222,6 +227,7 @@ impl Operation<'_> {
             | Self::Changes(_)
             | Self::Wait(_)
             | Self::Leases(_)
+            | Self::TtlEvents(_)
             | Self::ReadTxn(_)
             | Self::Auth(_) => true,
             Self::OpenSession
@@ -262,9 +268,10 @@ impl Operation<'_> {
                 Needs::read((*keys).clone())
             }
             Self::Renew(leases) => Needs::renew(leases),
-            Self::Leases(LeasesRequest { keys: false, .. }) | Self::Wait(_) | Self::Quotas => {
-                Needs::Keys(Vec::new())
-            }
+            Self::Leases(LeasesRequest { keys: false, .. })
+            | Self::Wait(_)
+            | Self::TtlEvents(_)
+            | Self::Quotas => Needs::Keys(Vec::new()),
             Self::Leases(LeasesRequest { from, limit, .. }) => {
                 Needs::leases(*from, (*limit).min(PAGE_KEYS_MAX) as usize)
             }
@@ -295,6 +302,7 @@ impl Operation<'_> {
         let checked = match self {
             Self::Write(op) => op.check(),
             Self::Wait(request) => request.check(),
+            Self::TtlEvents(request) => request.check(),
             Self::Commit(transaction, None) => transaction.check(),
             Self::Commit(transaction, Some(terms)) => transaction.check_with(terms),
             Self::Get(key) | Self::Versions(key) => check_key(key),

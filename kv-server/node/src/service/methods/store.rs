@@ -5,7 +5,7 @@ use kv_client_protocol::api::{
     CommitWithRequest, HistoryReply, IncrementAnswer, IncrementWithRequest, Increments, KvAudit, KvError,
     KvLeaseKeys, KvStore, KvTerms, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PartReply,
     PartRequest, ReadReply, ReadRequest, RenewRequest, Renewed, TTL_MS_MAX, Terms, Transaction,
-    VersionsReply, VersionsRequest, WaitReply, WaitRequest,
+    TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply, WaitRequest,
 };
 use kv_port::{Commit, Error, Grant, RENEWALS_MAX};
 use rpc_core::rpc::Ctx;
@@ -17,7 +17,7 @@ use crate::service::admit::origin::{Named, Origin, WriteId};
 use crate::service::admit::{access, requests};
 use crate::service::keys::results::{self, Settled};
 use crate::service::keys::{read, write};
-use crate::service::leases::{lease_keys, list};
+use crate::service::leases::{lease_keys, list, ttl_events};
 use crate::service::{Running, Service, read_aside};
 
 impl KvStore for Service {
@@ -274,6 +274,19 @@ impl Service {
     ) -> Result<PartReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Changes(&request.keys)).await?;
         self.watches(admitted.running).serve_part((&ctx).into(), admitted, request).await
+    }
+
+    /// Returns the effects of changes on the TTLs of their keys.
+    pub(crate) async fn serve_ttl_events(
+        &self,
+        ctx: Ctx,
+        request: TtlEventsRequest,
+    ) -> Result<TtlEventsReply, KvError> {
+        let admitted = self.admit(&ctx, Operation::TtlEvents(&request)).await?;
+        let load = if request.changes.len() <= 1 { Load::Key } else { Load::Range };
+        let login = admitted.access.login.clone();
+        let find = ttl_events::find(admitted.running.clone(), login, request, admitted.deadline);
+        admitted.serve(read_aside(&self.workers, load, find)).await
     }
 
     /// Changes a set, or waits for it.

@@ -1,0 +1,70 @@
+//! Expiries and removed TTLs, as the history shows them.
+
+use std::io;
+
+use kv_client_protocol::api::{
+    At, ChangeId, KeyRange, KvError, Login, TtlEvent, TtlEventsReply, TtlEventsRequest,
+};
+use raft_node::machine::VersionsRead;
+use raft_node::outcome::Consistency;
+use rpc_core::runtime::Instant;
+
+use crate::machine::lease::EXPIRY_WRITER;
+use crate::machine::levels::LEVEL_EXPIRY_WRITER;
+use crate::machine::{follow, row_key};
+use crate::service::Running;
+use crate::service::admit::access::may_read_range;
+use crate::service::keys::read::reach;
+
+/// Returns an event for each change. A key that the client may not read is no error, because a client that may only
+/// write would then cause a denial with each command.
+pub(crate) async fn find(
+    running: Running,
+    login: Login,
+    request: TtlEventsRequest,
+    deadline: Instant,
+) -> Result<TtlEventsReply, KvError> {
+    let TtlEventsRequest { cluster, changes } = request;
+    let revision = changes.iter().map(|change| change.revision).max().unwrap_or_default();
+    reach(&running, At { cluster, revision }, deadline).await?;
+
+    let level = running.node.level();
+    let read = |rows: &dyn VersionsRead| {
+        let mut events = Vec::with_capacity(changes.len());
+        for change in &changes {
+            let may_read = may_read_range(rows, &login, KeyRange::of_key(change.key.clone()));
+            events.push(if may_read { event(rows, level, change)? } else { TtlEvent::Unknown });
+        }
+        Ok(events)
+    };
+    // The past is the same on all nodes that have reached it.
+    let events = running.read(Consistency::Stale, deadline, read).await?.value;
+    Ok(TtlEventsReply { events })
+}
+
+fn event(rows: &dyn VersionsRead, level: u8, change: &ChangeId) -> io::Result<TtlEvent> {
+    let row = row_key(&change.key);
+    let Some(before) = change.revision.checked_sub(1).filter(|before| rows.next_kept(*before) == *before)
+    else {
+        return Ok(TtlEvent::Unknown);
+    };
+    let Some(version) = rows.next_version(&row, before).filter(|version| version.revision == change.revision)
+    else {
+        return Ok(TtlEvent::Unknown);
+    };
+
+    // The tag of a version is its lease, or 0.
+    if rows.version(&row, before).is_none_or(|previous| previous.tag == 0) {
+        return Ok(TtlEvent::Neither);
+    }
+    if !version.is_removal() {
+        return Ok(if version.tag == 0 { TtlEvent::Persisted } else { TtlEvent::Neither });
+    }
+
+    // A standby receives the expiries of its source as deletes.
+    if level < LEVEL_EXPIRY_WRITER || follow::standby(rows).is_some() {
+        return Ok(TtlEvent::Unknown);
+    }
+    let has_expired = rows.version_written(&row, &version)?.writer == EXPIRY_WRITER;
+    Ok(if has_expired { TtlEvent::Expired } else { TtlEvent::Neither })
+}
