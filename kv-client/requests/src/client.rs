@@ -12,6 +12,8 @@ mod quorum;
 mod results;
 mod space;
 pub(crate) mod store;
+pub(crate) mod ttl;
+mod ttl_events;
 mod waiting;
 pub(crate) mod watch;
 
@@ -125,7 +127,7 @@ impl Client {
         self.timeout
     }
 
-    /// Sets a key, whether it exists or not.
+    /// Sets a key, whether it exists or not. The key loses its TTL.
     pub async fn put<K, V>(&self, key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Outcome {
         self.write(WriteOp::Put { key: key.into_bytes(), value: value.into_bytes() }).await
     }
@@ -135,7 +137,7 @@ impl Client {
         self.write(WriteOp::Delete { key: key.into_bytes() }).await
     }
 
-    /// Sets a key if the condition holds.
+    /// Sets a key if the condition holds. The key loses its TTL; [`Client::cas_with`] keeps it, or sets one.
     pub async fn cas<K, V>(
         &self,
         key: impl IntoBytes<K>,

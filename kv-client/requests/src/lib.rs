@@ -28,6 +28,9 @@ pub use client::audit::Audit;
 pub use client::commit::Commit;
 pub use client::increment::{Counted, Counting, Incremented};
 pub use client::store::{Changes, CommitOutcome};
+pub use client::ttl::{Expiry, Ttl};
+#[doc(hidden)]
+pub use client::ttl::{TtlChange, TtlPlan};
 pub use client::watch::Watch;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
 pub use compat::local::{LocalAnswer, LocalCall, LocalNode};

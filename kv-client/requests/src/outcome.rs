@@ -149,6 +149,18 @@ impl Reason {
         }
     }
 
+    /// Returns the reason as a cas reports it, for a transaction that has only one condition.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_number(self) -> Self {
+        match self {
+            Self::ConditionFailed { revision, mod_revision, .. } => {
+                Self::ConditionFailed { revision, mod_revision, number: None }
+            }
+            other => other,
+        }
+    }
+
     /// Returns the revision at which the write was settled, if it was proposed.
     pub fn revision(&self) -> Option<u64> {
         match self {

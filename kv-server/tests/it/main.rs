@@ -55,6 +55,7 @@ mod strace;
 mod subscriptions;
 #[path = "../support/mod.rs"]
 mod support;
+mod ttl;
 mod txn;
 mod user_keys;
 mod users;
