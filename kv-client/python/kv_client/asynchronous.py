@@ -9,10 +9,11 @@ import os
 import weakref
 from typing import Any, Awaitable, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
-from . import contract, increments, leftovers, settings
+from . import contract, expiry, increments, leftovers, settings
 from .boot_timer import BootTimer
 from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
+from .expiry import PERMANENT, Expiry
 from .history import PastPages, Version, Versions
 from .increments import Counted, Increment, Increments, Step
 from .items import AsyncItems, Changes, Pages, Source
@@ -31,6 +32,7 @@ from .outcome import (
     NotCommitted,
     OutcomeLost,
     OutcomeUnknown,
+    Revision,
     TokenUsed,
     Unavailable,
 )
@@ -40,18 +42,7 @@ from .session import Session, boot_ms
 from .timeouts import TIMEOUT_MAX, to_timeout
 from .token import Token
 from .token_uses import TokenUses, token_used
-from .transaction import (
-    BOUND_LEASE,
-    NEW_LEASE,
-    Performed,
-    Transaction,
-    delete_range,
-    of_key,
-    performed,
-    revoke,
-    to_transaction,
-    to_ttl_ms,
-)
+from .transaction import Performed, Transaction, delete_range, of_key, performed, revoke, to_transaction, to_ttl_ms
 from .turns import Gate, Lanes
 from .waiting import Cursor, Waiters
 
@@ -146,20 +137,16 @@ class AsyncClient:
         *,
         lease: Optional[AsyncLease] = None,
         ttl: Optional[float] = None,
+        keep_lease: bool = False,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends, and with `ttl` after that
-        many seconds."""
-        if ttl is not None:
-            if lease is not None:
-                raise ValueError("a key has either a lease or a ttl: give one of them")
-            expiring = to_transaction({}, {key: value}, (), NEW_LEASE)
-            expiring.grant_ms = to_ttl_ms(ttl)
-            done = await self._commit(expiring, token, timeout, {BOUND_LEASE: b""})
-            return Committed(done.revision, done.existed())
-        if lease is not None:
-            return await self._write_transaction(to_transaction({}, {key: value}, (), lease_id(lease)), token, timeout)
+        many seconds. With `keep_lease`, it keeps the lease or TTL that it has. Otherwise it becomes permanent."""
+        lifetime = expiry.to_expiry(None if lease is None else lease_id(lease), ttl, keep_lease)
+        if lifetime != PERMANENT:
+            expiring = to_transaction({}, {key: value}, (), lifetime.attach)
+            return await self._write_with(lifetime, expiring, token, timeout)
         return await self._write(contract.put(key, value), token, timeout)
 
     async def delete(self, key: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
@@ -179,15 +166,23 @@ class AsyncClient:
         condition: Condition,
         value: Bytes,
         *,
+        lease: Optional[AsyncLease] = None,
+        ttl: Optional[float] = None,
+        keep_lease: bool = False,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key if the condition holds, else raises ConditionFailed.
 
         `condition`: the value that the key holds, the `mod_revision` that a read found, or `None`: it is not there.
+        `lease`, `ttl`, `keep_lease`: as in `put`. Without them, the key becomes permanent.
         """
         if isinstance(condition, CreateRevision):
             raise TypeError("the guard of a lock is a condition for `txn`, not for `cas`")
+        lifetime = expiry.to_expiry(None if lease is None else lease_id(lease), ttl, keep_lease)
+        if lifetime != PERMANENT:
+            expiring = to_transaction({key: condition}, {key: value}, (), lifetime.attach)
+            return await self._write_with(lifetime, expiring, token, timeout)
         return await self._write(contract.cas(key, condition, value), token, timeout)
 
     async def increment(
@@ -285,6 +280,18 @@ class AsyncClient:
         self, transaction: Transaction, token: Optional[str], timeout: Optional[float]
     ) -> Committed:
         done = await self._commit(transaction, token, timeout)
+        return Committed(done.revision, done.existed())
+
+    async def _write_with(
+        self, lifetime: Expiry, transaction: Transaction, token: Optional[str], timeout: Optional[float]
+    ) -> Committed:
+        """Commits a put or a cas that has the form of a transaction, because it sets the lifetime of its key."""
+        transaction.grant_ms = lifetime.grant_ms
+        try:
+            done = await self._commit(transaction, token, timeout, lifetime.meta())
+        except ConditionFailed as failed:
+            # Only the conditions of `txn` have numbers.
+            raise contract.condition_failed(failed.revision or 0, failed.mod_revision, None) from None
         return Committed(done.revision, done.existed())
 
     async def _commit(
@@ -543,6 +550,51 @@ class AsyncClient:
         after = contract.to_revision("after", after)
         ask_part = self._asker("changes_part", None)
         return AsyncItems(Changes(lambda cursor: self._changes(cursor, "watch"), ask_part, keys, after))
+
+    # --- keys that expire ---------------------------------------------------------------------------------------------
+
+    async def ttl(self, key: Bytes, *, timeout: Optional[float] = None) -> Optional[float]:
+        """Returns the seconds until a key expires: `math.inf` if it is permanent, `None` if it does not exist."""
+        deadline = self._deadline(timeout)
+        read = functools.partial(self._ask, "read", deadline=deadline)
+        leases = functools.partial(self._ask, "leases", deadline=deadline)
+        return await expiry.time_left(read, leases, contract.to_key(key))
+
+    async def expire(self, key: Bytes, ttl: float, *, timeout: Optional[float] = None) -> Optional[Committed]:
+        """Makes a key expire after `ttl` seconds. Returns `None` if it does not exist.
+
+        This reads the value and puts it again, so it needs the right to read, and watches see a put. Other keys of the
+        old lease are not affected. Raises ConditionFailed if other clients keep changing the key until the timeout.
+        """
+        return await self._change_ttl(contract.to_key(key), expiry.after(ttl), timeout)
+
+    async def persist(self, key: Bytes, *, timeout: Optional[float] = None) -> Optional[Committed]:
+        """Makes a key permanent, in the same way as `expire`. Returns `None` if it does not exist or has no TTL."""
+        return await self._change_ttl(contract.to_key(key), PERMANENT, timeout)
+
+    async def has_expired(self, change: Change, *, timeout: Optional[float] = None) -> Optional[bool]:
+        """Returns whether a change of a watch is the expiry of its key. A delete or a revoked lease is not.
+
+        Returns `None` if the cluster cannot tell: it runs an earlier version, or the change has left its history.
+        """
+        return await expiry.has_expired(self._asker("ttl_events", timeout), change)
+
+    async def _change_ttl(self, key: bytes, lifetime: Expiry, timeout: Optional[float]) -> Optional[Committed]:
+        deadline = self._deadline(timeout)
+        while True:
+            try:
+                item = await expiry.read_item(self._asker("read", timeout), key, with_value=True)
+            except Unavailable as error:
+                raise NotCommitted(error.reason, f"not committed: {error}") from None
+            if item is None or (lifetime == PERMANENT and item.get("l") is None):
+                return None
+
+            put_again = to_transaction({key: Revision(item["m"])}, {key: item["v"]}, (), lifetime.attach)
+            try:
+                return await self._write_with(lifetime, put_again, None, timeout)
+            except ConditionFailed:
+                if _now() >= deadline:
+                    raise
 
     # --- leases -------------------------------------------------------------------------------------------------------
 

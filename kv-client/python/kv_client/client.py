@@ -75,12 +75,16 @@ class Client:
         *,
         lease: Optional[Lease] = None,
         ttl: Optional[float] = None,
+        keep_lease: bool = False,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key, whatever it holds. With a `lease`, the key is removed when that ends, and with `ttl` after that
-        many seconds."""
-        return self._run(self._client.put(key, value, lease=_source(lease), ttl=ttl, token=token, timeout=timeout))
+        many seconds. With `keep_lease`, it keeps the lease or TTL that it has. Otherwise it becomes permanent."""
+        write = self._client.put(
+            key, value, lease=_source(lease), ttl=ttl, keep_lease=keep_lease, token=token, timeout=timeout
+        )
+        return self._run(write)
 
     def delete(self, key: Bytes, *, token: Optional[str] = None, timeout: Optional[float] = None) -> Committed:
         """Removes a key; one that is not there is no error (`existed` is false)."""
@@ -96,14 +100,21 @@ class Client:
         condition: Condition,
         value: Bytes,
         *,
+        lease: Optional[Lease] = None,
+        ttl: Optional[float] = None,
+        keep_lease: bool = False,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key if the condition holds, else raises ConditionFailed.
 
         `condition`: the value that the key holds, the `mod_revision` that a read found, or `None`: it is not there.
+        `lease`, `ttl`, `keep_lease`: as in `put`. Without them, the key becomes permanent.
         """
-        return self._run(self._client.cas(key, condition, value, token=token, timeout=timeout))
+        write = self._client.cas(
+            key, condition, value, lease=_source(lease), ttl=ttl, keep_lease=keep_lease, token=token, timeout=timeout
+        )
+        return self._run(write)
 
     def increment(
         self,
@@ -205,6 +216,31 @@ class Client:
         """
         items = self._run(self._client.watch(prefix, start=start, end=end, after=after))
         return Items(items.source, self._run)
+
+    # --- keys that expire ---------------------------------------------------------------------------------------------
+
+    def ttl(self, key: Bytes, *, timeout: Optional[float] = None) -> Optional[float]:
+        """Returns the seconds until a key expires: `math.inf` if it is permanent, `None` if it does not exist."""
+        return self._run(self._client.ttl(key, timeout=timeout))
+
+    def expire(self, key: Bytes, ttl: float, *, timeout: Optional[float] = None) -> Optional[Committed]:
+        """Makes a key expire after `ttl` seconds. Returns `None` if it does not exist.
+
+        This reads the value and puts it again, so it needs the right to read, and watches see a put. Other keys of the
+        old lease are not affected. Raises ConditionFailed if other clients keep changing the key until the timeout.
+        """
+        return self._run(self._client.expire(key, ttl, timeout=timeout))
+
+    def persist(self, key: Bytes, *, timeout: Optional[float] = None) -> Optional[Committed]:
+        """Makes a key permanent, in the same way as `expire`. Returns `None` if it does not exist or has no TTL."""
+        return self._run(self._client.persist(key, timeout=timeout))
+
+    def has_expired(self, change: Change, *, timeout: Optional[float] = None) -> Optional[bool]:
+        """Returns whether a change of a watch is the expiry of its key. A delete or a revoked lease is not.
+
+        Returns `None` if the cluster cannot tell: it runs an earlier version, or the change has left its history.
+        """
+        return self._run(self._client.has_expired(change, timeout=timeout))
 
     # --- leases -------------------------------------------------------------------------------------------------------
 

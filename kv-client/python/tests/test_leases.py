@@ -1,6 +1,7 @@
 """Leases, and the keys that belong to them."""
 
 import asyncio
+import math
 import unittest
 
 import kv_client
@@ -28,6 +29,41 @@ class Leases(unittest.TestCase):
         self.assertTrue(self.kv.get("lasting"))
         with self.kv.grant(30) as lease, self.assertRaisesRegex(ValueError, "either a lease or a ttl"):
             self.kv.put("both", "1", lease=lease, ttl=5)
+
+    def test_a_cas_sets_keeps_or_removes_the_ttl(self):
+        self.kv.cas("room", None, "a", ttl=3600)
+        with self.assertRaises(ConditionFailed) as failed:
+            self.kv.cas("room", None, "b", ttl=1)
+        self.assertIsNone(failed.exception.number)
+        self.kv.cas("room", "a", "b", keep_lease=True)
+        self.kv.put("room", "c", keep_lease=True)
+        self.assertTrue(3000 < self.kv.ttl("room") <= 3600)
+        with self.kv.grant(300) as lease:
+            self.kv.cas("room", "c", "d", lease=lease)
+            self.assertLessEqual(self.kv.ttl("room"), 300)
+            self.kv.cas("room", "d", "e")
+        self.assertEqual(self.kv.ttl("room"), math.inf)
+        with self.assertRaisesRegex(ValueError, "keep_lease cannot"):
+            self.kv.cas("room", "e", "f", ttl=5, keep_lease=True)
+
+    def test_a_ttl_is_changed_without_the_value_and_for_one_key(self):
+        key, value = b"shared/\xff\0", b"\0\xfe\n"
+        with self.kv.grant(300) as lease:
+            self.kv.txn(put={key: value, b"shared/other": b""}, lease=lease)
+            self.assertTrue(self.kv.expire(key, 3600))
+            self.assertGreater(self.kv.ttl(key), 3000)
+            self.assertLessEqual(self.kv.ttl("shared/other"), 300)
+        self.assertTrue(self.kv.persist(key))
+        self.assertIsNone(self.kv.persist(key))
+        self.assertEqual((self.kv.get(key).value, self.kv.ttl(key)), (value, math.inf))
+        self.assertEqual((self.kv.ttl("missing"), self.kv.expire("missing", 5)), (None, None))
+
+    def test_an_expiry_is_told_from_a_delete(self):
+        changes = self.kv.watch("gone")
+        self.kv.put("gone", "", ttl=3600)
+        self.kv.delete("gone")
+        self.kv.put("gone", "", ttl=1)
+        self.assertEqual([self.kv.has_expired(next(changes)) for _ in range(4)], [False, False, False, True])
 
     def test_a_prefix_is_deleted_at_once(self):
         self.kv.txn(put={"tree/1": "", "tree/2": "", "tree0": ""})
