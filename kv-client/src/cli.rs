@@ -40,7 +40,7 @@ use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
 use self::io::input::{Endpoints, Trimmed};
 use self::io::{input, log, output};
-use self::keys::{batch, cas, delete, du, get, history, incr, list, put, resolve, txn};
+use self::keys::{batch, cas, delete, du, get, history, incr, list, put, resolve, ttl, txn};
 use self::locks::{elect, lease, lock};
 use self::transfer::{export, import, revert};
 use self::users::{auth, role, user};
@@ -170,6 +170,9 @@ enum Remote {
     Delete(delete::Delete),
     Cas(cas::Cas),
     Incr(incr::Incr),
+    Ttl(ttl::Ttl),
+    Expire(ttl::Expire),
+    Persist(ttl::Persist),
     Txn(txn::Txn),
     Batch(batch::Batch),
     Import(import::Import),
@@ -332,6 +335,9 @@ async fn dispatch(command: Remote, context: &Context) -> Exit {
         Remote::Delete(delete) => delete.run(context).await,
         Remote::Cas(cas) => cas.run(context).await,
         Remote::Incr(incr) => incr.run(context).await,
+        Remote::Ttl(ttl) => ttl.run(context).await,
+        Remote::Expire(expire) => expire.run(context).await,
+        Remote::Persist(persist) => persist.run(context).await,
         Remote::Txn(txn) => txn.run(context).await,
         Remote::Batch(batch) => batch.run(context).await,
         Remote::Import(import) => import.run(context).await,
@@ -375,7 +381,7 @@ Exit codes:
   4  the condition did not hold
   5  certainly not applied; or a read could not be served
   6  outcome unknown; the token is printed, `resolve` settles it
-  7  denied
+  7  denied for a missing right, or refused for the reason that is printed
   8  over a limit
   9  a lock, an election or a lease was lost
   129, 130, 141, 143  interrupted";

@@ -6,6 +6,7 @@ pub(super) mod environment;
 pub(super) mod learners;
 pub(super) mod names;
 pub(super) mod nodes;
+mod overwrites;
 pub(crate) mod path_errors;
 pub(super) mod question;
 pub(crate) mod quotas;

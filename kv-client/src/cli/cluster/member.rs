@@ -293,6 +293,9 @@ fn fail(context: &Context, error: &CallError<ChangeError>, roster: &Roster) -> E
                 alive.join(" and ")
             )
         }
+        CallError::Method(ChangeError::Refused(denied @ KvError::Denied { .. })) => {
+            format!("not changed: {}", context.explain(&denied.clone().into()))
+        }
         error => format!("not changed: {error}"),
     };
     context.fail(exit, code, message)

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kv_client::api::{KvError, KvSessionsClient, Transaction, WriteOp};
+use kv_client::api::{Denial, KvError, KvSessionsClient, Performed, Transaction, WriteOp};
 use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
     TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
@@ -22,6 +22,7 @@ use rpc_core::rpc::Remote;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeyRing, Security};
 
+use super::overwrites::Overwrites;
 use super::path_errors::PathErrors;
 use super::settings::FileRole;
 use crate::cli::io::output::{ErrorObject, note, print_json};
@@ -49,6 +50,7 @@ pub(crate) struct Context {
     kept: OnceLock<Option<Token>>,
     /// Message for the case that a signal ends the command.
     unfinished: Mutex<Option<String>>,
+    overwrites: Overwrites,
 }
 
 /// Client of one command, and the trace of its requests if they have one.
@@ -85,6 +87,7 @@ impl Context {
             in_doubt: Mutex::default(),
             kept: OnceLock::new(),
             unfinished: Mutex::default(),
+            overwrites: Overwrites::default(),
         })
     }
 
@@ -129,12 +132,28 @@ impl Context {
 
     /// Sends a write. If a signal ends the command before the outcome is known, its token is printed.
     pub(crate) async fn send(&self, write: Write, op: WriteOp) -> Outcome {
-        self.doubting(write.name(), write.send(op)).await
+        let outcome = self.doubting(write.name(), write.send(op.clone())).await;
+        self.overwrites.add_write(&op, &outcome);
+        outcome
     }
 
     /// As [`Context::send`], for a transaction.
     pub(crate) async fn commit(&self, write: Write, transaction: Transaction) -> CommitOutcome {
-        self.doubting(write.name(), write.commit(transaction)).await
+        let outcome = self.doubting(write.name(), write.commit(transaction.clone())).await;
+        if let CommitOutcome::Committed(performed) = &outcome {
+            self.record_overwrites(&transaction, performed);
+        }
+        outcome
+    }
+
+    /// Records the puts of a transaction, so that the command can warn at its end if they have removed TTLs.
+    pub(crate) fn record_overwrites(&self, transaction: &Transaction, performed: &Performed) {
+        self.overwrites.add_branch(transaction, &performed.branch, performed.revision);
+    }
+
+    /// Prevents the warning about TTLs for the writes so far.
+    pub(crate) fn forget_overwrites(&self) {
+        self.overwrites.take();
     }
 
     /// As [`Context::commit`], for a transaction whose new lease belongs to its key.
@@ -191,6 +210,18 @@ impl Context {
 
     /// Returns the reason why a request was refused. Adds advice if no node has ever answered, or no quorum.
     pub(crate) fn explain(&self, refusal: &Refusal) -> String {
+        self.explain_in(self.format, refusal)
+    }
+
+    /// As [`Context::explain`], for output in this format.
+    pub(crate) fn explain_in(&self, format: Format, refusal: &Refusal) -> String {
+        // The protocol calls many mistakes "denied", which sends people looking for a missing right. JSON keeps the word.
+        if format == Format::Simple
+            && let Refusal::Node(error @ KvError::Denied { reason }) = refusal
+            && !Denial::of(error).is_some_and(Denial::is_about_rights)
+        {
+            return reason.clone();
+        }
         if *refusal == Refusal::Node(KvError::NoQuorum) && self.client.endpoints().len() == 1 {
             return format!(
                 "{refusal} this node, but others may serve (`{}` shows the nodes)",
@@ -294,14 +325,22 @@ impl Context {
         let _ = self.kept.set(previous);
     }
 
-    /// Closes the connections, and sessions that are no longer needed. Sessions that the servers do not close expire.
+    /// Warns of removed TTLs. Closes the connections, and sessions that are no longer needed.
     pub(crate) async fn leave(&self) {
+        if self.quiet {
+            self.forget_overwrites();
+        }
+        tokio::join!(self.overwrites.tell(&self.client), self.close_sessions());
+        let _ = self.runtime.timeout(GOODBYE, self.peer.close()).await;
+    }
+
+    /// Sessions that the servers do not close expire.
+    async fn close_sessions(&self) {
         match self.kept.get() {
             None => self.client.close(CLOSE_PATIENCE).await,
             Some(Some(previous)) => self.client.close_session(*previous, CLOSE_PATIENCE).await,
             Some(None) => {}
         }
-        let _ = self.runtime.timeout(GOODBYE, self.peer.close()).await;
     }
 }
 

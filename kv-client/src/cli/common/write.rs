@@ -9,6 +9,7 @@ use kv_client::{Client, CommitOutcome, Counted, Outcome, Reason, WriteError};
 use serde::Serialize;
 
 use super::context::{Context, Followed};
+use crate::cli::io::lease_id::LeaseId;
 use crate::cli::io::output::{WriteObject, print_json, print_line};
 use crate::cli::io::token_file::TokenFile;
 use crate::cli::io::trace_id::TraceFlag;
@@ -37,7 +38,34 @@ pub(crate) struct WriteResult {
     failed_bound: Option<String>,
 }
 
+/// JSON of a write that granted a lease.
+#[derive(Debug, Serialize)]
+struct LeasedObject {
+    #[serde(flatten)]
+    write: WriteObject,
+    lease: LeaseId,
+}
+
 impl WriteResult {
+    /// Returns the result as a cas reports it, for a transaction that has only one condition.
+    pub(crate) fn without_number(self) -> Self {
+        let outcome = match self.outcome {
+            Outcome::NotCommitted(reason) => Outcome::NotCommitted(reason.without_number()),
+            other => other,
+        };
+        Self { outcome, ..self }
+    }
+
+    /// As [`WriteResult::tell`], with the id of the new lease if the write has granted one.
+    pub(crate) fn tell_with_lease(&self, trace: Option<u128>, context: &Context) -> Exit {
+        let Some(lease) = self.performed.as_ref().and_then(|performed| performed.lease).map(LeaseId) else {
+            return self.tell(trace, context);
+        };
+        let write = object(&self.outcome, context).traced(trace);
+        let sentence = format!("{}; lease {lease}", sentence(&self.outcome, context));
+        tell_as(&self.outcome, &LeasedObject { write, lease }, &sentence, context)
+    }
+
     /// Prints the outcome without any results, and returns its exit code.
     pub(crate) fn tell(&self, trace: Option<u128>, context: &Context) -> Exit {
         let Some(reason) = &self.failed_bound else { return tell(&self.outcome, trace, context) };
@@ -114,12 +142,15 @@ impl<'a> Writer<'a> {
             Request::Increment(transaction, increments) => {
                 let token = write.name();
                 let condition_count = transaction.when.len();
-                let sent = write.commit(transaction).with_increments(increments.clone());
+                let sent = write.commit(transaction.clone()).with_increments(increments.clone());
                 match self.context.doubting(token, sent).await {
-                    Ok(Counted { performed, values, .. }) => WriteResult {
-                        incremented: increments.0.into_iter().map(|it| it.key).zip(values).collect(),
-                        ..CommitOutcome::Committed(performed).into()
-                    },
+                    Ok(Counted { performed, values, .. }) => {
+                        self.context.record_overwrites(&transaction, &performed);
+                        WriteResult {
+                            incremented: increments.0.into_iter().map(|it| it.key).zip(values).collect(),
+                            ..CommitOutcome::Committed(performed).into()
+                        }
+                    }
                     Err(WriteError::NotCommitted(
                         reason @ Reason::ConditionFailed { number: Some(number), .. },
                     )) => WriteResult {
@@ -145,6 +176,11 @@ fn cannot_save(context: &Context, error: &io::Error) -> Exit {
 }
 
 impl Request {
+    /// Returns the request for a transaction that puts one key. If it grants a lease, that belongs to the key.
+    pub(crate) fn of_one_key(transaction: Transaction) -> Self {
+        if transaction.grant_ms.is_some() { Self::Bound(transaction) } else { Self::Transaction(transaction) }
+    }
+
     fn check(&self) -> Result<(), KvError> {
         match self {
             Self::Op(op) => op.check(),
@@ -212,7 +248,9 @@ pub(crate) fn tell_as(outcome: &Outcome, object: &impl Serialize, sentence: &str
 /// Returns the JSON of an outcome.
 pub(crate) fn object(outcome: &Outcome, context: &Context) -> WriteObject {
     match outcome {
-        Outcome::NotCommitted(reason) => WriteObject::new(outcome).saying(context.explain_reason(reason)),
+        Outcome::NotCommitted(Reason::Refused(refusal)) => {
+            WriteObject::new(outcome).saying(context.explain_in(Format::Json, refusal))
+        }
         _ => WriteObject::new(outcome),
     }
 }

@@ -19,7 +19,6 @@ use serde::{Deserialize, Deserializer};
 use self::order::{Order, Turn};
 use super::cas;
 use super::get::GetObject;
-use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::common::read;
 use crate::cli::common::write::{self, WriteResult};
@@ -27,6 +26,7 @@ use crate::cli::io::input;
 use crate::cli::io::json::{self, Object};
 use crate::cli::io::output::{ErrorObject, WriteObject, from_base64, json, note, print_line};
 use crate::cli::io::trace_id::TraceFlag;
+use crate::cli::{Exit, Format};
 
 /// Do many puts, gets and deletes at once
 ///
@@ -65,6 +65,8 @@ struct Line {
     _found: Option<IgnoredAny>,
     #[serde(rename = "event")]
     _event: Option<IgnoredAny>,
+    #[serde(rename = "expired")]
+    _expired: Option<IgnoredAny>,
     #[serde(rename = "create_rev")]
     _create_rev: Option<IgnoredAny>,
     #[serde(rename = "version")]
@@ -394,7 +396,7 @@ async fn get(key: &Bytes, context: &Context) -> Answer {
             Answer { exit: Exit::Done, line, is_settled: true }
         }
         Err(refusal) => {
-            let line = json(&ErrorObject::new(refusal.code(), context.explain(&refusal)));
+            let line = json(&ErrorObject::new(refusal.code(), context.explain_in(Format::Json, &refusal)));
             Answer { exit: Exit::of_refusal(&refusal), line, is_settled: refusal.is_final() }
         }
     }

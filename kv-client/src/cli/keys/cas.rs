@@ -5,15 +5,20 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _};
 use kv_client::api::{Expect, WriteOp};
-use kv_client::{Outcome, Reason};
+use kv_client::{Expiry, Outcome, Reason};
 
+use super::lease_flags::LeaseFlags;
+use super::new_value::EmptyFlag;
 use crate::cli::common::context::Context;
-use crate::cli::common::write;
+use crate::cli::common::write::{self, Request};
 use crate::cli::io::input;
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::{Arguments, Exit};
 
 /// Set a key if it holds the expected value
+///
+/// Like `put`, this makes the key permanent unless you give --ttl, --lease or --keep-lease. With one of those, the expected
+/// and the new value can have 2 MiB together.
 #[derive(Debug, Args)]
 #[command(override_usage = "kv-client cas [OPTIONS] <KEY> <EXPECT> <NEW>
        kv-client cas [OPTIONS] <KEY> --rev <N> <NEW>
@@ -36,6 +41,10 @@ pub(crate) struct Cas {
     #[arg(long)]
     absent: bool,
     #[command(flatten)]
+    lease: LeaseFlags,
+    #[command(flatten)]
+    empty: EmptyFlag,
+    #[command(flatten)]
     trace: TraceFlag,
 }
 
@@ -43,25 +52,35 @@ impl Cas {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let trace = self.trace;
         let expects_value = !self.absent && self.rev.is_none();
-        let (outcome, trace) = match write::execute(|| self.op(), trace, context).await {
-            Ok((ended, trace)) => (ended.outcome, trace),
+        let (ended, trace) = match write::execute(|| self.request(), trace, context).await {
+            Ok((ended, trace)) => (ended.without_number(), trace),
             Err(exit) => return exit,
         };
 
         // The outcome does not say what was compared.
-        let sentence = match outcome {
-            Outcome::NotCommitted(Reason::ConditionFailed {
-                revision, mod_revision: Some(written), ..
-            }) if expects_value => format!(
+        let outcome = &ended.outcome;
+        if expects_value
+            && let Outcome::NotCommitted(Reason::ConditionFailed {
+                revision,
+                mod_revision: Some(written),
+                ..
+            }) = outcome
+        {
+            let sentence = format!(
                 "not committed: the condition failed at revision {revision}: \
                  the value differs from the expected one (last written at {written})"
-            ),
-            _ => write::sentence(&outcome, context),
-        };
-        write::tell_as(&outcome, &write::object(&outcome, context).traced(trace), &sentence, context)
+            );
+            return write::tell_as(
+                outcome,
+                &write::object(outcome, context).traced(trace),
+                &sentence,
+                context,
+            );
+        }
+        ended.tell_with_lease(trace, context)
     }
 
-    fn op(self) -> Result<WriteOp, Exit> {
+    fn request(self) -> Result<Request, Exit> {
         let condition = if self.absent { Some(Expect::Absent) } else { self.rev.map(written_at) };
         let (expect, new) = match (condition, self.first, self.second) {
             (Some(condition), Some(new), None) => (condition, new),
@@ -72,7 +91,13 @@ impl Cas {
             (_, _, None) => usage("the new value is missing: cas KEY EXPECT NEW"),
             (None, None, Some(_)) => usage("the expected value is missing: cas KEY EXPECT NEW"),
         };
-        Ok(WriteOp::Cas { key: input::bytes(self.key), expect, value: input::value(new)? })
+
+        let key = input::bytes(self.key);
+        let value = self.empty.read(new)?;
+        Ok(match self.lease.expiry() {
+            Expiry::Never => Request::Op(WriteOp::Cas { key, expect, value }),
+            expiry => Request::of_one_key(expiry.put(key, Some(expect), value)),
+        })
     }
 }
 

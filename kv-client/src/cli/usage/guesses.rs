@@ -36,12 +36,9 @@ pub(super) const COMMANDS: &[Guess] = &[
     guess(&[], "write add create insert update hset", "`kv-client put KEY VALUE` sets a key"),
     guess(&[], "setnx mk", "`kv-client cas KEY --absent VALUE` sets a key that does not exist"),
     guess(&[], "getset append swap", "`kv-client cas KEY EXPECT NEW` replaces a value that you have read"),
-    guess(&[], "setex psetex expire pexpire", "`kv-client put KEY VALUE --ttl 30s` sets a key that expires"),
-    guess(
-        &[],
-        "ttl pttl",
-        "`kv-client get KEY --output json` names the lease, and `kv-client lease show ID` its time",
-    ),
+    guess(&[], "setex psetex", "`kv-client put KEY VALUE --ttl 30s` sets a key that expires"),
+    guess(&[], "pexpire expireat pexpireat getex touch", "`kv-client expire KEY 30s` gives a key a new TTL"),
+    guess(&[], "pttl expiretime", "`kv-client ttl KEY` prints the time that a key has left"),
     guess(
         &[],
         "inc increment incrby decr decrby decrement",
@@ -160,7 +157,8 @@ pub(super) const OPTIONS: &[Guess] = &[
         "xx cas modify-index rev swap-with-value",
         "`kv-client cas KEY --rev N VALUE` sets a key that has not changed",
     ),
-    guess(&["put"], "ignore-lease keepttl", "the option is `--keep-lease`"),
+    guess(&["cas"], "ex px expire expires", "the option is `--ttl`"),
+    guess(&["put", "cas"], "ignore-lease keepttl keep-ttl", "the option is `--keep-lease`"),
     guess(&["put"], "acquire release session", "`kv-client lock NAME` holds a lock"),
     guess(&["put", "delete"], "prev-kv", "`kv-client history KEY` shows earlier values"),
     guess(

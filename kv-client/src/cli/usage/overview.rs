@@ -5,6 +5,7 @@ use clap::Command;
 /// Headings, each with its commands. A test checks that every command is listed.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Keys", &["get", "put", "cas", "incr", "delete", "list", "watch", "txn", "resolve"]),
+    ("Keys that expire", &["ttl", "expire", "persist"]),
     ("Many keys, and their past", &["import", "export", "batch", "history", "audit", "revert"]),
     ("Coordination", &["lock", "elect", "lease", "flow"]),
     ("Monitoring", &["status", "health", "wait", "du", "top", "slow", "trace", "bench"]),

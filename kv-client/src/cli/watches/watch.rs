@@ -1,9 +1,11 @@
 //! `watch [PREFIX] [-- COMMAND ARGS..]`
 
 mod burst;
+mod event;
 mod hook;
 
 use std::ffi::OsString;
+use std::mem;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,6 +15,7 @@ use kv_client::api::{
 use kv_client::{Changes, Client, Refusal, terminal};
 use serde::Serialize;
 
+use self::event::Event;
 use self::hook::Hook;
 use super::follow::{self, Feed, Follow};
 use crate::cli::common::context::Context;
@@ -30,7 +33,10 @@ use crate::cli::{Exit, Format};
 /// KV_WATCH_EVENT (put or delete), KV_WATCH_KEY, KV_WATCH_VALUE and KV_WATCH_REV in its environment. If it fails, the
 /// watch says so and continues.
 ///
-///   kv-client watch config/ --debounce 1s -- systemctl reload app
+/// A key that expires is a `delete` too. A terminal shows `(expired)` after it, JSON has "expired":true, and the command
+/// gets KV_WATCH_EXPIRED=true.
+///
+///   kv-client watch config/ --wait --debounce 1s -- systemctl reload app
 #[derive(Debug, Args)]
 pub(crate) struct Watch {
     #[command(flatten)]
@@ -41,6 +47,10 @@ pub(crate) struct Watch {
     /// Begin with a `put` for each key that exists, so that nothing is missed between a read and the watch
     #[arg(long, conflicts_with = "after")]
     initial: bool,
+    /// Keep trying if the cluster does not answer at the start, instead of exiting with 5. A watch always outlasts later
+    /// outages
+    #[arg(long)]
+    wait: bool,
     /// Print the value before each change too, in JSON with its metadata. A command gets it in KV_WATCH_PREVIOUS
     #[arg(long)]
     previous: bool,
@@ -60,6 +70,9 @@ struct ChangeObject<'a> {
     #[serde(flatten)]
     pair: PairObject<'a>,
     rev: u64,
+    /// Only for a removal whose cause is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expired: Option<bool>,
     /// `None` if the key was removed, or if the cluster runs an older version.
     #[serde(flatten)]
     metadata: Option<Metadata>,
@@ -90,6 +103,10 @@ struct WatchFeed<'a> {
     can_be_older: bool,
     /// Used if the cluster runs an older version.
     older: Option<kv_client::Watch>,
+    /// True if the output tells an expiry from a delete, which takes another request.
+    shows_expiries: bool,
+    /// Changes that wait for that request. They outlast a call that fails or is dropped.
+    received: Vec<Event>,
 }
 
 impl Watch {
@@ -162,7 +179,7 @@ impl Watch {
         };
         let at = match self.follow.after() {
             Some(at) => at,
-            None => At { cluster: None, revision: Follow::now(keys.clone(), context).await? },
+            None => At { cluster: None, revision: self.current_revision(&keys, context).await? },
         };
         if !context.quiet {
             patterns::tell_literal(&keys.from, "watch");
@@ -179,19 +196,64 @@ impl Watch {
             what: Wanted::Values,
             consistency: Consistency::Linearizable,
         });
-        Ok(WatchFeed { client, keys, previous, changes, initial, can_be_older, older: None })
+        let shows_expiries = self.runs_command()
+            || context.format == Format::Json
+            || matches!(Fields::of_stdout(), Fields::Shown);
+        Ok(WatchFeed {
+            client,
+            keys,
+            previous,
+            changes,
+            initial,
+            can_be_older,
+            older: None,
+            shows_expiries,
+            received: Vec::new(),
+        })
+    }
+
+    /// Returns the revision at which the watch begins. With `--wait`, tries until the cluster answers.
+    async fn current_revision(&self, keys: &KeyRange, context: &Context) -> Result<u64, Refusal> {
+        let mut is_told = context.quiet;
+        loop {
+            let refusal = match Follow::now(keys.clone(), context).await {
+                Err(refusal) if self.wait && !refusal.is_final() => refusal,
+                ended => return ended,
+            };
+            if !is_told {
+                is_told = true;
+                note(format_args!("waiting for the cluster: {}", context.explain(&refusal)));
+            }
+            context.runtime.sleep(WAIT_PAUSE).await;
+        }
     }
 }
 
 impl Feed for WatchFeed<'_> {
-    type Change = Change;
+    type Change = Event;
 
+    async fn next(&mut self) -> Result<Option<Vec<Event>>, Refusal> {
+        if self.received.is_empty() {
+            self.received = self.next_changes().await?.into_iter().map(Event::from).collect();
+        }
+        if self.shows_expiries {
+            event::find_expiries(&mut self.received, self.changes.at().cluster, self.client).await?;
+        }
+        Ok(Some(mem::take(&mut self.received)))
+    }
+
+    fn text(&self, events: &[Event], format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
+        text(events, self.previous, format, fields)
+    }
+}
+
+impl WatchFeed<'_> {
     #[expect(deprecated, reason = "every version of the server has this request")]
-    async fn next(&mut self) -> Result<Option<Vec<Change>>, Refusal> {
+    async fn next_changes(&mut self) -> Result<Vec<Change>, Refusal> {
         if let Some(request) = &self.initial {
             let page = self.client.read(request.clone()).await?;
             self.initial = request.next(&page);
-            return Ok(Some(page.items.into_iter().map(as_put).collect()));
+            return Ok(page.items.into_iter().map(as_put).collect());
         }
         let older = match &mut self.older {
             Some(older) => older,
@@ -201,14 +263,10 @@ impl Feed for WatchFeed<'_> {
                 {
                     self.older.insert(self.client.watch(self.keys.clone(), self.changes.at().revision))
                 }
-                next => return next.map(Some),
+                next => return next,
             },
         };
-        Ok(Some(older.next().await?.into_iter().map(without_metadata).collect()))
-    }
-
-    fn text(&self, changes: &[Change], format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
-        text(changes, self.previous, format, fields)
+        Ok(older.next().await?.into_iter().map(without_metadata).collect())
     }
 }
 
@@ -230,11 +288,11 @@ fn without_metadata(KeyChange { key, value, revision }: KeyChange) -> Change {
 }
 
 /// Returns the lines of changes, one for each.
-fn text(changes: &[Change], previous: bool, format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
+fn text(events: &[Event], previous: bool, format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
     let mut text = Vec::new();
-    for change in changes {
+    for Event { change, expired } in events {
         match format {
-            Format::Json => text.extend_from_slice(json(&object(change, previous))?.as_bytes()),
+            Format::Json => text.extend_from_slice(json(&object(change, *expired, previous))?.as_bytes()),
             Format::Simple => {
                 let Change { key, item, revision, previous } = change;
                 let event = if item.is_some() { "put" } else { "delete" };
@@ -244,6 +302,10 @@ fn text(changes: &[Change], previous: bool, format: Format, fields: Fields) -> R
                     text.push(b'\t');
                     fields.push(&mut text, value);
                 }
+                // Scripts rely on the columns, so only people get this one.
+                if *expired == Some(true) && matches!(fields, Fields::Shown) {
+                    text.extend_from_slice(b"\t(expired)");
+                }
             }
         }
         text.push(b'\n');
@@ -251,7 +313,7 @@ fn text(changes: &[Change], previous: bool, format: Format, fields: Fields) -> R
     Ok(text)
 }
 
-fn object(change: &Change, previous: bool) -> ChangeObject<'_> {
+fn object(change: &Change, expired: Option<bool>, previous: bool) -> ChangeObject<'_> {
     let item = change.item.as_ref();
     // Keys have no version 0. Older versions of the nodes do not tell it.
     let known = item.filter(|item| item.version > 0);
@@ -264,17 +326,31 @@ fn object(change: &Change, previous: bool) -> ChangeObject<'_> {
         event: if item.is_some() { "put" } else { "delete" },
         pair: PairObject::new(&change.key, item.and_then(|item| item.value.as_ref())),
         rev: change.revision,
+        expired,
         metadata: known.map(|item| Metadata::new(Some(item))),
         prev: previous.then_some(before),
     }
 }
+
+/// Time between two attempts of `--wait`. An attempt can fail at once, for example without a network.
+const WAIT_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn lines(changes: &[Change], previous: bool, format: Format) -> Vec<u8> {
-        text(changes, previous, format, Fields::Exact).unwrap()
+        let events: Vec<Event> = changes.iter().cloned().map(Event::from).collect();
+        text(&events, previous, format, Fields::Exact).unwrap()
+    }
+
+    #[test]
+    fn an_expiry_adds_a_column_only_on_a_terminal() {
+        let change = Change { key: "a".into(), item: None, revision: 8, previous: None };
+        let events = [Event { change, expired: Some(true) }];
+        let line = |fields| text(&events, false, Format::Simple, fields).unwrap();
+        assert_eq!(line(Fields::Exact), b"8\tdelete\ta\n");
+        assert_eq!(line(Fields::Shown), b"8\tdelete\ta\t(expired)\n");
     }
 
     #[test]

@@ -15,6 +15,7 @@ use tokio::process::{ChildStdin, Command};
 use tokio::select;
 
 use super::burst;
+use super::event::Event;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::io::child::{self, CommandLine};
@@ -46,7 +47,7 @@ impl<'a> Hook<'a> {
     /// revision `begin`, and if `has_initial`, the keys at that revision come first. Returns the exit code of the last command that failed, if any did.
     pub(super) async fn run(
         mut self,
-        mut changes: Following<impl Feed<Change = Change>>,
+        mut changes: Following<impl Feed<Change = Event>>,
         begin: u64,
         has_initial: bool,
         context: &Context,
@@ -65,16 +66,16 @@ impl<'a> Hook<'a> {
                 Err(ended) => break ended,
             };
             // A revision is done only with its last change.
-            for revision in next.chunk_by(|one, other| one.revision == other.revision) {
-                for change in revision {
-                    match self.run_once(change).await {
+            for revision in next.chunk_by(|one, other| one.change.revision == other.change.revision) {
+                for event in revision {
+                    match self.run_once(event).await {
                         Ok(ran) if ran.code() == 0 => {}
-                        Ok(failed) => exit = tell_failed(failed, change),
+                        Ok(failed) => exit = tell_failed(failed, &event.change),
                         Err(ended) => break 'watch ended,
                     }
                 }
-                if revision[0].revision > begin {
-                    after = Some(revision[0].revision);
+                if revision[0].change.revision > begin {
+                    after = Some(revision[0].change.revision);
                 }
             }
         };
@@ -89,12 +90,12 @@ impl<'a> Hook<'a> {
     ///
     /// # Errors
     /// Fails if the command cannot be started, or after a signal. That is passed on, and the command is awaited.
-    async fn run_once(&mut self, change: &Change) -> Result<Exit, Exit> {
+    async fn run_once(&mut self, event: &Event) -> Result<Exit, Exit> {
         self.signals.until(async {}).await?;
-        let (mut child, group) = self.command.start(|command| prepare(command, change))?;
+        let (mut child, group) = self.command.start(|command| prepare(command, event))?;
         let stdin = child.stdin.take();
         let mut feeding = pin!(async {
-            feed(stdin, value(change.item.as_ref()).unwrap_or_default()).await;
+            feed(stdin, value(event.change.item.as_ref()).unwrap_or_default()).await;
             pending::<()>().await;
         });
         let mut received = None;
@@ -116,14 +117,16 @@ impl<'a> Hook<'a> {
     }
 }
 
-fn prepare(command: &mut Command, change: &Change) {
+fn prepare(command: &mut Command, Event { change, expired }: &Event) {
     let event = if change.item.is_some() { "put" } else { "delete" };
     command
         .stdin(Stdio::piped())
         .env("KV_WATCH_EVENT", event)
         .env("KV_WATCH_REV", change.revision.to_string());
     let key_base64 = base64(&change.key);
+    let expired = expired.map(|expired| expired.to_string());
     for (name, bytes) in [
+        ("KV_WATCH_EXPIRED", expired.as_deref().map(str::as_bytes)),
         ("KV_WATCH_KEY", Some(&change.key[..])),
         ("KV_WATCH_KEY_B64", Some(key_base64.as_bytes())),
         ("KV_WATCH_VALUE", value(change.item.as_ref())),
