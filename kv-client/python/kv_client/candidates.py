@@ -47,7 +47,7 @@ class Blocked(NotAcquired):
     def __init__(self, name: bytes, record: Holder) -> None:
         super().__init__(name, record)
         message = (
-            f"the key {record.key.decode(errors='replace')!r} has no lease, and would hold the lock for ever; "
+            f"the key {record.key.decode(errors='replace')!r} has no lease, and would hold the lock forever; "
             "choose a name that has no records below it"
         )
         self.args = (message,)

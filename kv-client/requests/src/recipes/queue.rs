@@ -317,7 +317,7 @@ impl fmt::Display for AcquireError {
             Self::LeaseLost => f.write_str("its lease was lost during the wait"),
             Self::Blocked(key) => write!(
                 f,
-                "the key {} has no lease, and would hold the lock for ever; choose a name that has no records below it",
+                "the key {} has no lease, and would hold the lock forever; choose a name that has no records below it",
                 terminal::field(key)
             ),
         }
