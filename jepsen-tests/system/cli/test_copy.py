@@ -30,6 +30,9 @@ def test_a_copy_gets_the_time_that_is_left_and_a_move_keeps_the_lease(rig: Rig) 
     copier = {"KV_CLIENT_CONFIG": "copier/client.toml"}
     rig.run(rig.kv_client, "cp", "--prefix", "a/", "b/", env=copier, says="3 keys copied at revision")
     rig.run(rig.kv_client, "mv", "a/never", "b/moved", env=copier, code=7)
+    cluster.kv("import", "--prefix=a/many/", stdin=json.dumps({str(number): "" for number in range(100)}))
+    rig.run(rig.kv_client, "mv", "--prefix", "a/many/", "b/many/", env=copier, code=7, says="nothing was changed")
+    cluster.kv("delete", "--prefix=a/many/")
     copies = keys_of(cluster, "b/")
     assert set(copies) == set(sources) and len({copy["mod_rev"] for copy in copies.values()}) == 1
     assert copies["never"]["lease"] is None

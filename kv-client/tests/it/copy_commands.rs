@@ -43,6 +43,7 @@ async fn mistaken_names_change_nothing() {
     set(&real, "app/a", Some(b"1"), None);
     real.run(&["mv", "app/", "new/"]).await.says(3, "--prefix takes all keys");
     real.run(&["mv", "--prefix", "", "new/"]).await.says(2, "may be empty");
+    real.run(&["mv", "app/a", "new/"]).await.says(2, "give the whole new key");
     real.run(&["mv", "app/a", "app/a"]).await.says(2, "the same");
     real.run(&["mv", "--prefix", "app/", "new"]).await.says(2, "`app/key` would become `newkey`");
     real.run(&["mv", "--prefix", "app/", "app/v1/"]).await.says(2, "`app/v1/a` would also begin with `app/`");
@@ -67,6 +68,7 @@ async fn a_large_move_deletes_no_source_that_lacks_an_exact_copy() {
     let real = with_many_keys();
     real.table.set(1, Manner::DoFirstLate("commit"));
     let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    // The first commit checks the rights, after all keys were read.
     real.until_asked("commit").await;
     set(&real, "old/01", Some(b"before its copy"), None);
     // The next read is the first one of the verification.
@@ -83,10 +85,27 @@ async fn a_large_move_deletes_no_source_that_lacks_an_exact_copy() {
 }
 
 #[tokio::test]
+async fn a_key_that_expires_during_a_move_is_no_failure() {
+    let real = with_many_keys();
+    set(&real, "old/session", Some(b"v"), Some(1));
+    real.table.set(1, Manner::DoFirstLate("commit"));
+    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    real.until_asked("commit").await;
+    set(&real, "old/session", None, None);
+    let done = ended(child.wait_with_output().await.unwrap());
+    assert!(done.code == Some(0) && done.text().contains("1 key expired meanwhile"), "{done:?}");
+    assert_eq!(real.table.keys().len(), 70);
+}
+
+#[tokio::test]
 async fn an_interrupted_move_is_continued() {
     let real = with_many_keys();
-    real.table.set(1, Manner::SwallowSecond("commit"));
+    real.table.set(1, Manner::DoFirstLate("commit"));
     let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    // The commit that checks the rights is not counted.
+    real.until_asked("commit").await;
+    real.table.lock().calls.clear();
+    real.table.set(1, Manner::SwallowSecond("commit"));
     real.until(|table| table.calls(1, "commit") >= 2).await;
     interrupted(child, "-INT").await.says(130, "64 committed, 0 not committed, 6 unknown");
     real.table.heal();

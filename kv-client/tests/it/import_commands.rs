@@ -221,6 +221,9 @@ async fn import_makes_a_prefix_equal_to_its_input() {
     real.run_with(&["import", "--delete"], file).await.says(2, "every key of the store");
     real.run_with(&["import", "--delete", "--prefix", "app"], file).await.says(2, "end the prefix with `/`");
     real.run_with(&["import", "--delete", "--prefix", "app/"], "").await.says(2, "stdin has no keys");
+    real.run_with(&["import", "--delete", "--prefix", "app/"], "same=1\nnew=")
+        .await
+        .says(2, "middle of a line");
     let dry = real.run_with(&["import", "--delete", "--prefix", "app/", "--dry-run"], file).await;
     assert_eq!(dry.text(), "create\tapp/new\t2\ndelete\tapp/gone\ndelete\tapp/lock\n");
     assert_eq!(real.table.calls(1, "commit"), 0);

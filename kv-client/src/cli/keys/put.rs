@@ -15,6 +15,9 @@ use crate::cli::io::input;
 use crate::cli::io::trace_id::TraceFlag;
 
 /// Set a key
+///
+/// To set it only if it does not exist, use `cas KEY --absent VALUE`. With a TTL or a lease, the key and the value together
+/// may have 2 MiB.
 #[derive(Debug, Args)]
 pub(crate) struct Put {
     /// Key, 1 to 4096 bytes

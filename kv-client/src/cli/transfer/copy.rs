@@ -11,8 +11,10 @@ mod report;
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{At, Consistency, ReadRequest, Wanted};
-use kv_client::{Outcome, Reason};
+use kv_client::api::{
+    At, Condition, Consistency, Operation, ReadRequest, Relation, Test, Transaction, Wanted,
+};
+use kv_client::{CommitOutcome, Outcome, Reason};
 
 use self::names::Names;
 use self::plan::{Mode, Plan};
@@ -40,7 +42,8 @@ pub(crate) struct Cp {
 ///
 /// Keys keep their leases, and so their TTLs. Up to 64 keys and 2 MiB are moved atomically. More are copied, verified
 /// and then deleted; if that ends early, the same command continues it. A key that changes meanwhile is not deleted,
-/// and the exit code is 4. You need the right to read and write both the source and the target.
+/// and the exit code is 4. You need the right to read and write the source and the target, and to write all other
+/// keys of their leases.
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  kv-client mv app/host app/db/host\n  kv-client mv --prefix qa/ staging/"
@@ -61,7 +64,7 @@ struct Flags {
     /// Take all keys that begin with SOURCE
     #[arg(long, short_alias = 'r', aliases = ["recursive", "recurse"])]
     prefix: bool,
-    /// Replace keys that exist with another value [default: change nothing, and exit with 4]
+    /// Replace keys that exist with another value or lease [default: change nothing, and exit with 4]
     #[arg(long, aliases = ["force", "replace"])]
     overwrite: bool,
     /// Print what would change, and write nothing
@@ -107,6 +110,9 @@ async fn run(flags: Flags, mode: Mode, context: &Context) -> Result<Exit, Exit> 
             }
             Done::atomically(&plan, outcome)
         } else {
+            if mode == Mode::Move {
+                check_right_to_delete(&names, context).await?;
+            }
             in_steps(&plan, context).await?
         };
         if mode == Mode::Move && flags.prefix && !done.account.has_failed() {
@@ -127,7 +133,21 @@ async fn in_steps(plan: &Plan, context: &Context) -> Result<Done, Exit> {
     let deletes =
         plan.verified_deletes(context).await.map_err(|refusal| report::unverified(&refusal, context))?;
     let deleted = bulk::apply(&deletes, "deleting", report::ADVICE_WHILE_DELETING, context).await;
-    Ok(Done::moved(plan, deleted))
+    Ok(Done::moved(plan, &deletes, deleted))
+}
+
+/// Fails if the user may not delete the sources, so that a move does not end as a copy.
+async fn check_right_to_delete(names: &Names, context: &Context) -> Result<(), Exit> {
+    // The rights are checked for all operations of a transaction, even if its condition can never hold.
+    let never = Condition { key: names.source.clone(), relation: Relation::Less, test: Test::Created(0) };
+    let probe = Transaction::default().when(never).then(Operation::Delete { keys: names.sources() });
+    match context.client.commit(probe).await {
+        CommitOutcome::NotCommitted(Reason::Refused(refusal)) if refusal.is_denial() => {
+            Err(report::unplanned(refusal.into(), names, context))
+        }
+        // The writes that follow report any other trouble.
+        _ => Ok(()),
+    }
 }
 
 /// Returns the number of keys with the source's prefix, after the last change at `revision`.

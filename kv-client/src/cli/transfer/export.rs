@@ -24,14 +24,15 @@ use super::formats::{self, FileFormat, Pair, folder, quoted, variables};
 use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
-use crate::cli::io::output::{json, note, print_line, print_while_read};
+use crate::cli::io::output::{json, note, print_line};
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Write keys and values to a file or directory: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
 ///
 /// All keys are of one revision. `import` reads exactly the same keys and values back; a format that cannot hold one
-/// of them is refused. If an export to stdout fails, its output ends in a way that `import` refuses.
+/// of them is refused. If an export to stdout fails, its output ends in a way that `import` refuses. The default
+/// format, jsonl, ensures that even if the process is killed halfway.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Only keys that begin with PREFIX; all keys if omitted
@@ -49,7 +50,7 @@ pub(crate) struct Export {
     /// Write the keys without PREFIX
     #[arg(long)]
     strip_prefix: bool,
-    /// Write environment variables that a shell can source: db/host becomes DB_HOST. Implies `--format env`
+    /// Write environment variables: db/host becomes DB_HOST. A shell loads them with `set -a; . FILE; set +a`
     #[arg(long)]
     env_names: bool,
     /// Replace the file if it exists
@@ -144,12 +145,10 @@ impl Export {
             exported.leased += read.iter().filter(|pair| pair.lease.is_some()).count();
             exported.keys += read.len();
             // JSON lines hold any key, so they need not wait until all keys are known.
-            match (format, &target) {
-                (FileFormat::Jsonl, Some(_)) => self.write(format, &read, exported.rev, target.as_ref())?,
-                (FileFormat::Jsonl, None) => {
-                    printed(lines.write(&self.encode(format, &read, exported.rev)?))?
-                }
-                _ => pairs.append(&mut read),
+            if format == FileFormat::Jsonl {
+                self.write(format, &read, exported.rev, target.as_ref(), &mut lines)?;
+            } else {
+                pairs.append(&mut read);
             }
         }
         drop(bar);
@@ -161,11 +160,11 @@ impl Export {
             Some(target) if format == FileFormat::Folder => {
                 self.write_folder(&pairs, target, context).await?
             }
-            None if format == FileFormat::Jsonl => printed(lines.finish())?,
-            _ => self.write(format, &pairs, exported.rev, target.as_ref())?,
+            _ => self.write(format, &pairs, exported.rev, target.as_ref(), &mut lines)?,
         }
-        if let Some(target) = target {
-            target.publish().map_err(|error| self.file_error(format_args!("{error:#}")))?;
+        match target {
+            Some(target) => target.publish().map_err(|error| self.file_error(format_args!("{error:#}")))?,
+            None => printed(lines.finish())?,
         }
         Ok(exported)
     }
@@ -219,11 +218,12 @@ impl Export {
         pairs: &[Pair],
         revision: u64,
         to: Option<&Target>,
+        stdout: &mut Lines,
     ) -> Result<(), Failed> {
         let bytes = self.encode(format, pairs, revision)?;
         match to {
             Some(target) => target.file().write_all(&bytes).map_err(|error| self.file_error(error)),
-            None => printed(print_while_read(&bytes)),
+            None => printed(stdout.write(&bytes)),
         }
     }
 

@@ -50,7 +50,7 @@ pub(crate) struct Import {
     /// Also delete the keys below --prefix that the input does not have. With `--leased skip`, keys with a lease stay
     #[arg(long)]
     delete: bool,
-    /// Let --delete work with an empty input, or without a prefix that ends in a separator such as `/`
+    /// Let --delete work with an input that is empty or looks cut off, or without a prefix that ends in a separator such as `/`
     #[arg(long, requires = "delete")]
     force: bool,
     /// Print what would change, and write nothing
@@ -201,6 +201,8 @@ impl Import {
             let unnamed = self.no_header.then_some(Columns::Unnamed);
             let columns = self.columns.clone().or(unnamed).unwrap_or(Columns::Usual);
             let bytes = self.read_bytes(&mut budget)?;
+            // In UTF-16, a zero byte may follow.
+            let has_whole_lines = matches!(bytes[..], [] | [.., b'\n' | b'\r'] | [.., b'\n', 0]);
             let options = Options {
                 format: self.format,
                 encoding: self.encoding,
@@ -209,7 +211,15 @@ impl Import {
                 splits_lists: self.split_lists,
                 budget,
             };
-            formats::read(&self.file, bytes, &options)?
+            let (format, content) = formats::read(&self.file, bytes, &options)?;
+            let may_be_cut_off =
+                (self.is_stdin() || !self.file.is_file()) && !format.is_json() && !has_whole_lines;
+            ensure!(
+                !(may_be_cut_off && self.delete && !self.force),
+                "it ends in the middle of a line, so --delete might remove keys that were cut off; if it is complete, \
+                 add --force"
+            );
+            (format, content)
         };
         let prefix = self.prefix();
         let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();

@@ -31,6 +31,9 @@ impl Names {
                 joined(&target)
             ));
         }
+        if !are_prefixes && target.ends_with(b"/") && !source.ends_with(b"/") {
+            return Err(format!("{} looks like a directory: give the whole new key", quoted(target)));
+        }
         Ok(Self { source, target, are_prefixes })
     }
 

@@ -93,7 +93,7 @@ impl Plan {
             return Err(Unplanned::NoSource { has_longer_keys: has_longer_keys(names, context).await });
         }
         let is_too_large =
-            |entry: &&Entry| entry.expiry != Expiry::Never && entry.put().is_too_large_for_transaction();
+            |entry: &&Entry| !entry.is_permanent() && entry.put().is_too_large_for_transaction();
         if let Some(entry) = entries.iter().find(is_too_large) {
             return Err(Unplanned::TooLargeForLease(entry.source.key.clone()));
         }
@@ -164,6 +164,10 @@ impl Plan {
 }
 
 impl Entry {
+    pub(super) fn is_permanent(&self) -> bool {
+        self.expiry == Expiry::Never
+    }
+
     fn put(&self) -> Change {
         let seen = match self.found {
             Found::Missing => 0,

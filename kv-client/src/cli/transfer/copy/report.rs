@@ -1,6 +1,6 @@
 //! What `cp` and `mv` print.
 
-use indicatif::HumanCount;
+use bytes::Bytes;
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
 
@@ -10,6 +10,7 @@ use crate::cli::common::context::Context;
 use crate::cli::common::write;
 use crate::cli::io::output::{WriteObject, note, print_json, print_line};
 use crate::cli::transfer::bulk::{self, Account, AccountObject, KeyLine, counted};
+use crate::cli::transfer::change::Change;
 use crate::cli::transfer::formats::quoted;
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
@@ -22,7 +23,8 @@ pub(super) struct Done {
     finished: usize,
     /// Keys that others have kept from being copied or moved, by writing meanwhile.
     pub(super) left: usize,
-    /// Description of a failure.
+    /// True if a source without a lease was not moved. The others may simply have expired.
+    lacks_permanent_key: bool,
     failure: Failure,
 }
 
@@ -52,25 +54,36 @@ impl Done {
     pub(super) fn atomically(plan: &Plan, outcome: Option<Outcome>) -> Self {
         let account = Account::of_one_transaction(plan.entries.len(), outcome.clone());
         let finished = if account.has_failed() { 0 } else { plan.entries.len() };
-        Self { account, finished, left: 0, failure: Failure::Atomic(outcome) }
+        Self { account, finished, left: 0, lacks_permanent_key: false, failure: Failure::Atomic(outcome) }
     }
 
     pub(super) fn copied(plan: &Plan, account: Account) -> Self {
         let left = account.conflicts.len();
         let failure = Failure::Partial(advice_while_copying(plan.mode));
-        Self { account, finished: plan.entries.len() - left, left, failure }
+        Self { account, finished: plan.entries.len() - left, left, lacks_permanent_key: false, failure }
     }
 
-    pub(super) fn moved(plan: &Plan, account: Account) -> Self {
+    pub(super) fn moved(plan: &Plan, deletes: &[Change], account: Account) -> Self {
+        let is_moved = |key: &Bytes| {
+            deletes.binary_search_by(|delete| delete.key.cmp(key)).is_ok()
+                && account.conflicts.binary_search(key).is_err()
+        };
+        let lacks_permanent_key =
+            plan.entries.iter().any(|it| it.is_permanent() && !is_moved(&it.source.key));
         let finished = account.committed;
         let left = if account.has_failed() { 0 } else { plan.entries.len() - finished };
-        Self { account, finished, left, failure: Failure::Partial(ADVICE_WHILE_DELETING) }
+        Self {
+            account,
+            finished,
+            left,
+            lacks_permanent_key,
+            failure: Failure::Partial(ADVICE_WHILE_DELETING),
+        }
     }
 
     /// Prints the result. An output error does not change the exit code, since the outcome is known.
     pub(super) fn tell(&self, plan: &Plan, context: &Context) -> Exit {
-        let has_conflicts =
-            !self.account.has_failed() && (self.left > 0 || self.finished < plan.entries.len());
+        let has_conflicts = !self.account.has_failed() && (self.left > 0 || self.lacks_permanent_key);
         let exit = if has_conflicts { Exit::ConditionFailed } else { self.account.exit() };
         let message = match &self.failure {
             _ if !self.account.has_failed() => self.sentence(plan),
@@ -96,8 +109,9 @@ impl Done {
     }
 
     fn sentence(&self, plan: &Plan) -> String {
+        let unchanged = if plan.mode == Mode::Copy { count(plan, "unchanged") } else { 0 };
         let verb = if plan.mode == Mode::Copy { "copied" } else { "moved" };
-        let mut sentence = format!("{} {verb}", counted(self.finished, "key"));
+        let mut sentence = format!("{} {verb}", counted(self.finished - unchanged, "key"));
         match (self.account.revision, &self.failure) {
             (Some(revision), Failure::Atomic(_)) => sentence.push_str(&format!(" at revision {revision}")),
             (Some(revision), Failure::Partial(_)) => {
@@ -105,26 +119,31 @@ impl Done {
             }
             (None, _) => {}
         }
-        for (count, words) in
-            [(count(plan, "change"), "overwritten"), (count(plan, "unchanged"), "already there")]
-        {
-            if count > 0 {
-                sentence.push_str(&format!(", {} {words}", HumanCount(count as u64)));
-            }
+        if let overwritten @ 1.. = count(plan, "change") {
+            sentence.push_str(&format!(", replacing {}", counted(overwritten, "existing key")));
         }
+        if unchanged > 0 {
+            sentence.push_str(&format!("; {} copied before", counted(unchanged, "key")));
+        }
+
         let left = counted(self.left, "key");
+        let gone = counted(plan.entries.len() - self.finished, "key");
         match plan.mode {
             Mode::Copy if self.left > 0 => {
                 format!("{sentence}; not overwritten: {left} that changed meanwhile")
             }
             Mode::Move if self.left > 0 => format!(
-                "{sentence}; still at the source: {left} that others wrote meanwhile. To move the latest values, repeat \
-                 the command with --overwrite"
+                "{sentence}; {left} still at the source, because others changed the source or the target meanwhile. To \
+                 move the latest values, repeat the command with --overwrite"
             ),
-            Mode::Move if self.finished < plan.entries.len() => format!(
-                "{sentence}; {} expired or were deleted meanwhile, and a deleted one may still have a copy",
-                counted(plan.entries.len() - self.finished, "key")
-            ),
+            Mode::Move if self.lacks_permanent_key => {
+                format!(
+                    "{sentence}; others deleted {gone} meanwhile, and the target may still have the old values"
+                )
+            }
+            Mode::Move if self.finished < plan.entries.len() => {
+                format!("{sentence}; {gone} expired meanwhile")
+            }
             Mode::Copy | Mode::Move => sentence,
         }
     }
@@ -192,7 +211,7 @@ pub(super) fn unplanned(why: Unplanned, names: &Names, context: &Context) -> Exi
             let others =
                 if count > 1 { format!(" (the first of {})", counted(count, "key")) } else { String::new() };
             let sentence = format!(
-                "{}{others} exists with another value or TTL; --overwrite replaces it",
+                "{}{others} exists with another value or lease; --overwrite replaces it",
                 quoted(first)
             );
             (Exit::ConditionFailed, "condition_failed", sentence)
@@ -241,11 +260,10 @@ fn count(plan: &Plan, wanted: &str) -> usize {
 
 pub(super) fn advice_while_copying(mode: Mode) -> &'static str {
     match mode {
-        Mode::Copy => "Repeat the command to copy the rest",
-        Mode::Move => "This run has deleted no source. Repeat the command to continue",
+        Mode::Copy => "To copy the rest, just repeat the command",
+        Mode::Move => "This run has deleted no source. To continue, just repeat the command",
     }
 }
 
-pub(super) const ADVICE_WHILE_DELETING: &str =
-    "All keys are copied, and these are the deletes of the sources. Repeat the command to delete the rest";
+pub(super) const ADVICE_WHILE_DELETING: &str = "All keys are copied, and these are the deletes of the sources. To delete the rest, just repeat the command";
 pub(super) const NOTHING: &str = "nothing was changed";

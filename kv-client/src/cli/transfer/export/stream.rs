@@ -17,8 +17,9 @@ pub(crate) fn mark_failure() {
     }
 }
 
-/// JSON lines on their way to stdout. Until [`Lines::finish`], the output ends inside an object. So it is invalid even
-/// if the process is killed, or its connection is cut, and nothing can write the mark.
+/// Lines on their way to stdout. Until [`Lines::finish`], the output ends inside a line. That shows even if the process is
+/// killed, or its connection is cut, and nothing can write the mark. JSON is then invalid, and `import --delete` refuses the
+/// other formats.
 #[derive(Default)]
 pub(super) struct Lines {
     held: Vec<u8>,

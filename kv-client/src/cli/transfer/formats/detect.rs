@@ -57,6 +57,11 @@ impl FileFormat {
         }
     }
 
+    /// Returns whether the format is JSON, which is invalid if its end is missing.
+    pub(crate) fn is_json(self) -> bool {
+        matches!(self, Self::Jsonl | Self::Json | Self::Consul | Self::Etcd)
+    }
+
     /// Returns whether a file of this format tells which keys have a lease.
     pub(crate) fn has_leases(self) -> bool {
         matches!(self, Self::Jsonl | Self::Etcd)
