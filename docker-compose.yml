@@ -90,6 +90,8 @@ services:
     <<: *tool
     image: kv-node
     entrypoint: [/kv-client]
+    # A file outside `files` would vanish with the container, so writing one must fail.
+    read_only: true
   tests:
     <<: *tool
     image: kv-tests

@@ -53,6 +53,7 @@ def test_a_crashed_node_catches_up(compose: Compose) -> None:
 def test_files_belong_to_the_user(compose: Compose) -> None:
     follow(compose, "Files")
     assert (compose.files / "keys.jsonl").stat().st_uid == USER
+    assert compose.run("run", "--rm", "cli", "snapshot", "save", "../backup", code=1).says("Read-only")
 
 
 def test_a_second_copy_runs_beside_the_first(rig: Rig, compose: Compose) -> None:
