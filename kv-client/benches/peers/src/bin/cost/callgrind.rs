@@ -17,6 +17,11 @@ pub struct Work {
 }
 
 impl Work {
+    /// Returns the share of one among `count` requests.
+    pub fn per(self, count: f64) -> Self {
+        self.combine(self, |total, _| total / count)
+    }
+
     pub fn combine(self, other: Self, each: impl Fn(f64, f64) -> f64) -> Self {
         Self {
             instructions: each(self.instructions, other.instructions),

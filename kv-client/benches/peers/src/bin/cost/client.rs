@@ -1,8 +1,8 @@
 //! Counts the work of the native client. This program runs itself twice, with and without the measured requests.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use kv_bench::processes;
@@ -31,9 +31,20 @@ pub async fn call(address: String, load: Load, is_warm_up: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns what one request of `load` costs its client.
-pub async fn count(nodes: &Nodes, load: Load, folder: &Path, kept: Option<&Path>) -> Result<Cost> {
-    let child = Child { address: nodes.wait_for_target().await?.udp, load, folder };
+/// Returns what one request of `load` costs its client. `program` is a build of this one.
+pub async fn count(
+    program: &Path,
+    nodes: &Nodes,
+    load: Load,
+    folder: &Path,
+    kept: Option<&Path>,
+) -> Result<Cost> {
+    let child = Child {
+        program: fs::canonicalize(program)?,
+        address: nodes.wait_for_target().await?.udp,
+        load,
+        folder,
+    };
     let request_count = f64::from(wave_count(load.request, load.callers) * load.callers);
     let wake_ups = (child.wake_ups(Part::All)? - child.wake_ups(Part::WarmUp)?) / request_count;
 
@@ -45,10 +56,11 @@ pub async fn count(nodes: &Nodes, load: Load, folder: &Path, kept: Option<&Path>
         fs::create_dir_all(kept)?;
         fs::copy(folder.join("profile"), kept.join(load.words().join("-")))?;
     }
-    Ok(Cost { load, work: all.combine(warm_up, |all, warm_up| (all - warm_up) / request_count), wake_ups })
+    Ok(Cost { work: all.combine(warm_up, |all, warm_up| all - warm_up).per(request_count), wake_ups })
 }
 
 struct Child<'a> {
+    program: PathBuf,
     address: String,
     load: Load,
     folder: &'a Path,
@@ -56,7 +68,7 @@ struct Child<'a> {
 
 impl Child<'_> {
     fn work(&self, part: Part) -> Result<Work> {
-        self.run(callgrind::command(&env::current_exe()?), part)?;
+        self.run(callgrind::command(&self.program), part)?;
         callgrind::read(&[self.folder.join("profile")])
     }
 
@@ -64,7 +76,7 @@ impl Child<'_> {
         // This counts only children that have ended, and so not the node.
         let total = || getrusage(UsageWho::RUSAGE_CHILDREN).map(|usage| usage.voluntary_context_switches());
         let before = total()?;
-        self.run(processes::command(&env::current_exe()?), part)?;
+        self.run(processes::command(&self.program), part)?;
         Ok((total()? - before) as f64)
     }
 

@@ -11,21 +11,19 @@ mod table;
 mod turns;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 use std::{env, fs};
 
 use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use kv_bench::processes;
-use tokio::time::sleep;
 
 use crate::doors::{Callers, Door, Request, Timing};
 use crate::nodes::{Nodes, Receiver, Tool};
-use crate::table::{Cost, Load};
+use crate::table::{Cost, Load, Row};
 use crate::turns::Turns;
 
-/// Time in which the nodes' work without requests is measured. Their regular tasks repeat every 1, 5 or 10 seconds.
-const IDLE_TIME: Duration = Duration::from_secs(10);
+/// Number of rounds for a cluster in which a row seems to have grown. Their median decides.
+const ROUNDS_MAX: usize = 3;
 
 /// Counts the instructions, allocations, system calls and wake-ups of a request
 #[derive(Debug, Parser)]
@@ -45,9 +43,12 @@ struct Options {
     /// Our server, with its symbols; the default is the release build of this checkout.
     #[arg(long, value_name = "PROGRAM", default_value = "../../../target/release/kv-server")]
     kv_server: PathBuf,
-    /// Fail if a row has over 5 % more instructions than in this earlier output.
-    #[arg(long, value_name = "FILE")]
-    check: Option<PathBuf>,
+    /// Also count this server, and fail if a row takes over 3 % more instructions than with it.
+    #[arg(long, value_name = "PROGRAM", requires = "baseline_client")]
+    baseline: Option<PathBuf>,
+    /// This program, built with the client library that belongs to the baseline.
+    #[arg(long, value_name = "PROGRAM", requires = "baseline")]
+    baseline_client: Option<PathBuf>,
     /// Keep the profile of each row and node in this folder, for callgrind_annotate.
     #[arg(long, value_name = "FOLDER")]
     profiles: Option<PathBuf>,
@@ -88,9 +89,25 @@ impl Options {
         loads
     }
 
-    fn start(&self, receiver: Receiver, tool: Tool, folder: &Path) -> Result<Nodes> {
-        Nodes::start(receiver, tool, &self.kv_server, folder, self.port)
+    fn measured(&self) -> Result<Side> {
+        Ok(Side {
+            server: self.kv_server.clone(),
+            client: env::current_exe()?,
+            profiles: self.profiles.clone(),
+        })
     }
+
+    fn baseline(&self) -> Option<Side> {
+        Some(Side { server: self.baseline.clone()?, client: self.baseline_client.clone()?, profiles: None })
+    }
+}
+
+/// Programs of one version.
+struct Side {
+    server: PathBuf,
+    client: PathBuf,
+    /// Folder in which its profiles are kept.
+    profiles: Option<PathBuf>,
 }
 
 fn main() -> Result<()> {
@@ -108,44 +125,65 @@ fn main() -> Result<()> {
 }
 
 async fn measure(options: Options) -> Result<()> {
-    let record = options.check.as_ref().map(fs::read_to_string).transpose()?;
     processes::end_on_signals()?;
     let folder = processes::folder(&options.folder)?;
 
     println!("{}", table::HEAD);
-    let mut complaints = Vec::new();
+    let mut grown = Vec::new();
     for &receiver in &options.at {
         for &door in &options.doors {
-            let loads = options.loads(receiver, door);
-            if loads.is_empty() {
-                continue;
-            }
-            for cost in count(&options, receiver, loads, folder.path()).await? {
-                println!("{cost}");
-                complaints.extend(record.as_ref().and_then(|record| cost.check(record).err()));
+            for row in compare(&options, &options.loads(receiver, door), folder.path()).await? {
+                println!("{row}");
+                grown.extend(row.has_grown().then(|| row.load.words().join(" ")));
             }
         }
     }
-    ensure!(complaints.is_empty(), "{}", complaints.join("\n"));
+    ensure!(
+        grown.is_empty(),
+        "over {} times the baseline's instructions: {}",
+        table::GROWTH_MAX,
+        grown.join("; ")
+    );
     Ok(())
 }
 
+/// Counts the loads of one cluster, in turn with the baseline and with our programs.
+async fn compare(options: &Options, loads: &[Load], folder: &Path) -> Result<Vec<Row>> {
+    let mut rows: Vec<_> = loads.iter().copied().map(Row::new).collect();
+    let Some(Load { receiver, .. }) = loads.first() else { return Ok(rows) };
+    // The floor is none of our programs.
+    let baseline = options.baseline().filter(|_| *receiver != Receiver::Floor);
+    for round in 1..=ROUNDS_MAX {
+        if let Some(baseline) = &baseline {
+            let costs = count(baseline, loads, folder, options.port).await?;
+            rows.iter_mut().zip(costs).for_each(|(row, cost)| row.baseline.push(cost));
+        }
+        let costs = count(&options.measured()?, loads, folder, options.port).await?;
+        rows.iter_mut().zip(costs).for_each(|(row, cost)| row.costs.push(cost));
+        if round == 1 && !rows.iter().any(Row::has_grown) {
+            break;
+        }
+    }
+    Ok(rows)
+}
+
 /// Returns the costs of the loads of one cluster.
-async fn count(options: &Options, receiver: Receiver, loads: Vec<Load>, folder: &Path) -> Result<Vec<Cost>> {
-    let kept = options.profiles.as_deref();
-    let nodes = options.start(receiver, Tool::None, folder)?;
+async fn count(side: &Side, loads: &[Load], folder: &Path, port: u16) -> Result<Vec<Cost>> {
+    let receiver = loads[0].receiver;
+    let start = |tool| Nodes::start(receiver, tool, &side.server, folder, port);
+    let kept = side.profiles.as_deref();
+    let nodes = start(Tool::None)?;
     if receiver == Receiver::Client {
         let mut costs = Vec::new();
-        for load in loads {
-            costs.push(client::count(&nodes, load, folder, kept).await?);
+        for &load in loads {
+            costs.push(client::count(&side.client, &nodes, load, folder, kept).await?);
         }
         return Ok(costs);
     }
 
-    let wake_ups = count_wake_ups(nodes, &loads).await?;
-    let work = count_work(options.start(receiver, Tool::Callgrind, folder)?, &loads, kept).await?;
-    let rows = loads.into_iter().zip(work).zip(wake_ups);
-    Ok(rows.map(|((load, work), wake_ups)| Cost { load, work, wake_ups }).collect())
+    let wake_ups = count_wake_ups(nodes, loads).await?;
+    let work = count_work(start(Tool::Callgrind)?, loads, kept).await?;
+    Ok(work.into_iter().zip(wake_ups).map(|(work, wake_ups)| Cost { work, wake_ups }).collect())
 }
 
 /// Returns the wake-ups per request of each load. valgrind runs one thread at a time, so these nodes run without it.
@@ -161,7 +199,7 @@ async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
     Ok(counts)
 }
 
-/// Returns the work per request of each load, without what idle nodes do in the same time.
+/// Returns the work per request of each load. It includes what the timers of the nodes cause meanwhile.
 async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Result<Vec<callgrind::Work>> {
     // valgrind translates code when it first runs, which can cause an election. That must be over before a row begins.
     if let Some(first) = loads.first() {
@@ -177,12 +215,10 @@ async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Re
             (1, Request::Put, Receiver::Leader | Receiver::Follower) => Timing::Even,
             _ => Timing::Free,
         };
-        let begun = Instant::now();
         let turns = Turns::begin(nodes.process_ids())?;
         let request_count = callers.run(timing).await?;
         turns.end()?;
         let profiles = nodes.take_profiles()?;
-        let time = begun.elapsed();
         ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
 
         if let Some(kept) = kept {
@@ -191,19 +227,7 @@ async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Re
                 fs::copy(profile, kept.join(format!("{}.{node}", load.words().join("-"))))?;
             }
         }
-        measured.push((callgrind::read(&profiles)?, time, request_count));
+        measured.push(callgrind::read(&profiles)?.per(request_count));
     }
-
-    nodes.take_profiles()?;
-    let begun = Instant::now();
-    let turns = Turns::begin(nodes.process_ids())?;
-    sleep(IDLE_TIME).await;
-    turns.end()?;
-    let profiles = nodes.take_profiles()?;
-    let idle_time = begun.elapsed();
-    let idle = callgrind::read(&profiles)?;
-    let per_request = measured.into_iter().map(|(work, time, request_count)| {
-        work.combine(idle, |work, idle| (work - idle * time.div_duration_f64(idle_time)) / request_count)
-    });
-    Ok(per_request.collect())
+    Ok(measured)
 }

@@ -1,4 +1,4 @@
-//! Rows of the result in Markdown, and their comparison with an earlier result.
+//! Rows of the result in Markdown, and their comparison with those of a baseline.
 
 use std::fmt;
 
@@ -6,10 +6,10 @@ use crate::callgrind::Work;
 use crate::doors::{Door, Request};
 use crate::nodes::Receiver;
 
-pub const HEAD: &str = "| at | door | request | callers | instructions | allocations | clock reads | system calls | wake-ups |\n\
-                        | --- | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |";
-/// Factor by which the instructions of a row may exceed the recorded ones.
-const GROWTH_MAX: f64 = 1.05;
+pub const HEAD: &str = "| at | door | request | callers | instructions | allocations | clock reads | system calls | wake-ups | instructions / baseline |\n\
+                        | --- | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |";
+/// Factor by which the instructions of a row may exceed those of the baseline.
+pub const GROWTH_MAX: f64 = 1.03;
 
 /// Requests of one row.
 #[derive(Clone, Copy, Debug)]
@@ -28,31 +28,50 @@ impl Load {
 }
 
 /// Cost of one request to all nodes together, or to the client.
+#[derive(Clone, Copy)]
 pub struct Cost {
-    pub load: Load,
     pub work: Work,
     pub wake_ups: f64,
 }
 
-impl Cost {
-    /// Fails with a sentence if this row is missing in `record`, or has grown too much since.
-    pub fn check(&self, record: &str) -> Result<(), String> {
-        let name = self.load.words().join(" | ");
-        let row = record.lines().find_map(|line| line.strip_prefix(&format!("| {name} | ")));
-        let recorded: f64 = row
-            .and_then(|row| row.split(' ').next()?.parse().ok())
-            .ok_or_else(|| format!("{name}: this row is not recorded"))?;
-        if self.work.instructions > recorded * GROWTH_MAX {
-            return Err(format!("{name}: {:.0} instructions instead of {recorded}", self.work.instructions));
-        }
-        Ok(())
+/// Counts of one load, in each round so far.
+pub struct Row {
+    pub load: Load,
+    pub costs: Vec<Cost>,
+    pub baseline: Vec<Cost>,
+}
+
+impl Row {
+    pub fn new(load: Load) -> Self {
+        Self { load, costs: Vec::new(), baseline: Vec::new() }
+    }
+
+    /// Returns the instructions as a multiple of the baseline's, if there is one.
+    pub fn growth(&self) -> Option<f64> {
+        Some(median(&self.costs)?.work.instructions / median(&self.baseline)?.work.instructions)
+    }
+
+    pub fn has_grown(&self) -> bool {
+        self.growth().is_some_and(|growth| growth > GROWTH_MAX)
     }
 }
 
-impl fmt::Display for Cost {
+/// Returns the round with the median of the instructions.
+fn median(rounds: &[Cost]) -> Option<Cost> {
+    let mut sorted = rounds.to_vec();
+    sorted.sort_by(|one, other| one.work.instructions.total_cmp(&other.work.instructions));
+    sorted.get(sorted.len() / 2).copied()
+}
+
+impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Work { instructions, allocations, clock_reads, system_calls } = self.work;
+        let Some(Cost { work, wake_ups }) = median(&self.costs) else { return Ok(()) };
+        let Work { instructions, allocations, clock_reads, system_calls } = work;
         write!(f, "| {} | {instructions:.0} ", self.load.words().join(" | "))?;
-        write!(f, "| {allocations:.0} | {clock_reads:.0} | {system_calls:.1} | {:.1} |", self.wake_ups)
+        write!(f, "| {allocations:.0} | {clock_reads:.0} | {system_calls:.1} | {wake_ups:.1} ")?;
+        match self.growth() {
+            Some(growth) => write!(f, "| {growth:.3} |"),
+            None => write!(f, "| |"),
+        }
     }
 }
