@@ -217,8 +217,17 @@ impl Watches {
             Update::Changes { id, revision, pages } => {
                 let Some(live) = self.live.get_mut(&id) else { return Ok(()) };
                 live.was_active = true;
-                if let Err(error) = self.answers.add_changes(id, revision, &pages, live.fragment).await {
-                    self.fail(id, error).await?;
+                let added = match self.answers.small_page(&pages) {
+                    Some(page) => self.answers.add_small_changes(id, revision, page).await,
+                    None => self
+                        .answers
+                        .add_changes(id, revision, &pages, live.fragment)
+                        .await
+                        .map(|()| Vec::new()),
+                };
+                match added {
+                    Ok(others) => self.note_activity(&others),
+                    Err(error) => self.fail(id, error).await?,
                 }
             }
             Update::Progress(revision) => {
@@ -228,6 +237,14 @@ impl Watches {
             Update::Ended { id, error } => self.fail(id, error).await?,
         }
         Ok(())
+    }
+
+    fn note_activity(&mut self, ids: &[i64]) {
+        for id in ids {
+            if let Some(live) = self.live.get_mut(id) {
+                live.was_active = true;
+            }
+        }
     }
 
     /// Cancels a watch that no node can continue. An error of this node, such as a failed disk, ends the stream instead,

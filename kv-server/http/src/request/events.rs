@@ -15,8 +15,7 @@ use kv_client::api::Change;
 use kv_port::Error;
 use kv_port::watch::{Page, Subscription};
 
-use self::fragments::CHUNK_SIZE_MAX;
-pub(crate) use self::fragments::{fragments, lines};
+pub(crate) use self::fragments::{CHUNK_SIZE_MAX, fragments, lines};
 pub(crate) use self::page_cache::{Format, PageCache};
 use self::page_cache::{Label, Loan};
 
@@ -65,6 +64,13 @@ impl Sender {
     /// as long as there is room.
     pub(crate) async fn prepare(&mut self, page: Page, format: Format) -> Result<usize, Error> {
         Ok(self.bytes_of(Label { page, format }).await?.len())
+    }
+
+    /// Returns a small page of the last update, which the caller copies into a text.
+    pub(crate) async fn small_page(&mut self, page: Page, format: Format) -> Result<Bytes, Error> {
+        let bytes = self.bytes_of(Label { page, format }).await;
+        self.loan = None;
+        bytes
     }
 
     /// Returns the next few bytes, which the caller must copy at once, or `None` if all parts are sent.

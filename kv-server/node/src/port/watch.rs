@@ -99,6 +99,10 @@ impl Subscription for PortSubscription {
         self.subscriber.poll_update(cx)
     }
 
+    fn take_alike(&mut self, count_max: usize) -> Vec<i64> {
+        self.subscriber.take_alike(count_max)
+    }
+
     fn read(&self, page: &Page) -> Answer<Vec<Change>> {
         let (mut source, page) = (self.subscriber.source(), *page);
         let compacted = self.node.compacted();

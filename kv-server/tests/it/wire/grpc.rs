@@ -366,6 +366,50 @@ fn one_stream_has_several_watches() {
     });
 }
 
+/// Such watches share their turn, but only as far as they want the same changes.
+#[test]
+fn many_watches_of_one_key_each_get_their_own_events() {
+    on_port(async |port: Port| {
+        const WITH_PREVIOUS: i64 = 7;
+        const OF_OTHER_KEY: i64 = 20;
+        const STARTING_LATER: i64 = 30;
+        let client = GrpcClient::new(&port).await;
+        let (requests, mut answers) = client.open(WATCH, &create(watch_of("a"))).await;
+        let before = next(&mut answers).await.header.unwrap().revision;
+        for id in 1..60 {
+            let mut watch = watch_of(if id == OF_OTHER_KEY { "b" } else { "a" });
+            watch.prev_kv = id == WITH_PREVIOUS;
+            watch.start_revision = if id == STARTING_LATER { before + 2 } else { 0 };
+            requests.send(&create(watch));
+            assert_eq!(next(&mut answers).await.watch_id, id);
+        }
+        for (key, value) in [("a", "1"), ("a", "2"), ("b", "3")] {
+            port.put(key, value).await;
+        }
+
+        requests.send(&WatchRequest { progress_request: Some(Empty {}), ..<_>::default() });
+        let mut seen = vec![String::new(); 60];
+        while let answer = next(&mut answers).await
+            && answer.watch_id != -1
+        {
+            for event in answer.events {
+                let values =
+                    [event.prev_kv, event.kv].into_iter().flatten().map(|kv| char::from(kv.value[0]));
+                seen[answer.watch_id as usize].extend(values);
+            }
+        }
+        for (id, values) in (0..).zip(seen) {
+            let expected = match id {
+                WITH_PREVIOUS => "112",
+                OF_OTHER_KEY => "3",
+                STARTING_LATER => "2",
+                _ => "12",
+            };
+            assert_eq!(values, expected, "watch {id}");
+        }
+    });
+}
+
 /// An apiserver answers a list from its cache once a watch has reached the revision of the last write.
 #[test]
 fn progress_is_told_at_once_and_after_all_events() {

@@ -1,8 +1,8 @@
 //! Answers on a stream of watches, as bytes of gRPC or JSON. Their changes are added page by page.
 
 use std::io;
-use std::mem;
 use std::sync::Arc;
+use std::{iter, mem};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
@@ -11,6 +11,7 @@ use kv_client::api::KvError;
 use kv_port::Error;
 use kv_port::watch::{Page, Subscription};
 use prost::Message;
+use prost::encoding::int64;
 use tokio::task::yield_now;
 
 use super::watcher;
@@ -19,7 +20,7 @@ use crate::etcd::message::{Event, WatchResponse};
 use crate::etcd::wire::encoding::{Encoding, Streamed};
 use crate::etcd::wire::fault::Fault;
 use crate::etcd::wire::grpc;
-use crate::request::events::{Format, Sender};
+use crate::request::events::{CHUNK_SIZE_MAX, Format, Sender};
 use crate::request::gateway::Gateway;
 use crate::request::reply::line;
 
@@ -126,6 +127,41 @@ impl Answers {
         Ok(())
     }
 
+    /// Returns the page of an update that [`Answers::add_small_changes`] can send.
+    pub(super) fn small_page(&self, pages: &[Page]) -> Option<Page> {
+        match (self.encoding, pages) {
+            (Encoding::Grpc, [page]) if page.size <= SMALL_PAGE_SIZE_MAX => Some(*page),
+            _ => None,
+        }
+    }
+
+    /// As [`Answers::add_changes`], also for further watches that are due for the same changes. Returns their ids.
+    ///
+    /// The answers differ only in the id, so everything else is looked up and encoded once. Together they are one chunk.
+    pub(super) async fn add_small_changes(
+        &mut self,
+        id: i64,
+        revision: u64,
+        page: Page,
+    ) -> Result<Vec<i64>, Error> {
+        let events = self.sender.small_page(page, Format::Protobuf).await?;
+        let header = self.empty(0, revision).await.encode_to_vec();
+        let size_max = FRAMING_SIZE_MAX + header.len() + events.len();
+        let others = self.subscription().take_alike((CHUNK_SIZE_MAX / size_max).saturating_sub(1));
+
+        let mut chunk = Vec::with_capacity((1 + others.len()) * size_max);
+        for id in iter::once(&id).chain(&others) {
+            // Messages that follow each other are read as one, with the fields of all.
+            let size = header.len() + int64::encoded_len(WATCH_ID_TAG, id) + events.len();
+            grpc::put_head(&mut chunk, size as u32);
+            chunk.extend_from_slice(&header);
+            int64::encode(WATCH_ID_TAG, id, &mut chunk);
+            chunk.extend_from_slice(&events);
+        }
+        self.sender.add_text(chunk);
+        Ok(others)
+    }
+
     /// Returns the encoded size of each page, with which a frame of gRPC begins. JSON needs only the first page.
     async fn measure(&mut self, pages: &[Page]) -> Result<Vec<usize>, Error> {
         let format = self.format();
@@ -188,5 +224,11 @@ fn fragment_length(pages: &[Page]) -> usize {
     fitting.count().max(1)
 }
 
+/// Number of the field `watch_id` in [`WatchResponse`].
+const WATCH_ID_TAG: u32 = 2;
+/// Maximum size in bytes of the head of a gRPC frame and that field.
+const FRAMING_SIZE_MAX: usize = 16;
+/// Maximum size in bytes of a page whose answer is certain to fit into a chunk.
+const SMALL_PAGE_SIZE_MAX: usize = CHUNK_SIZE_MAX / 2;
 /// Maximum size in bytes of a fragment with several changes, as in etcd.
 const FRAGMENT_SIZE_MAX: usize = 2 << 20;

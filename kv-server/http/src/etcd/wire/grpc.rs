@@ -54,7 +54,7 @@ pub(crate) fn head(size: usize) -> Result<Bytes, Fault> {
     Ok(head.freeze())
 }
 
-fn put_head(buffer: &mut impl BufMut, size: u32) {
+pub(crate) fn put_head(buffer: &mut impl BufMut, size: u32) {
     buffer.put_u8(0);
     buffer.put_u32(size);
 }

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum size in bytes of the parts of which pieces are made, and the size at which a piece is full while memory is
 /// short.
-pub(super) const CHUNK_SIZE_MAX: usize = 2 << 10;
+pub(crate) const CHUNK_SIZE_MAX: usize = 2 << 10;
 /// Size in bytes at which a piece is full.
 const FRAGMENT_SIZE_FULL: usize = 14 << 10;
 /// Maximum number of pieces of one stream that have not left yet.

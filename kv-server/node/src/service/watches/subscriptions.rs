@@ -28,7 +28,7 @@ use rpc_core::runtime::BoxFuture;
 
 pub(crate) use self::hub::Hub;
 pub(crate) use self::pages::Changed;
-use self::pages::{Division, Planner};
+use self::pages::{Division, Planner, Wanted};
 use self::registry::{NewWatch, Next, Turn, WatchId};
 pub(crate) use self::source::Source;
 use self::source::{check_kept, compacted};
@@ -48,10 +48,18 @@ pub(crate) struct Subscriber {
     login: Login,
     /// Turn whose changes were too many for one read.
     unfinished: Option<(Turn, Planner)>,
-    /// Source of the pages of the last update.
-    reported: Option<Source>,
+    reported: Option<Reported>,
     /// Wait before the next look for a leader.
     pause: Option<BoxFuture<()>>,
+}
+
+/// Last update of a stream.
+struct Reported {
+    /// Source of its pages.
+    source: Source,
+    wanted: Wanted,
+    /// Place at which its watch continues.
+    next: Position,
 }
 
 impl Subscriber {
@@ -228,13 +236,29 @@ impl Subscriber {
         if plan.pages.is_empty() {
             return Ok(None);
         }
-        self.reported = Some(source);
+        self.reported = Some(Reported { source, wanted: turn.wanted, next: plan.next });
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
+    }
+
+    /// As [`kv_port::watch::Subscription::take_alike`].
+    pub(crate) fn take_alike(&mut self, count_max: usize) -> Vec<i64> {
+        let Some(Reported { source, wanted, next }) = &self.reported else { return Vec::new() };
+        let ids = self.hub.registry().next_alike(self.stream, &source.feed, *wanted, count_max);
+        // The stream may have waited since its update. The hub leaves these checks to the turn of a ready watch, so a watch
+        // that fails them needs its own.
+        if ids.is_empty() || self.check_fence().is_err() || self.check_rights(&source.feed.keys).is_err() {
+            return Vec::new();
+        }
+        let mut registry = self.hub.registry();
+        for id in &ids {
+            registry.advance(WatchId { stream: self.stream, id: *id }, *next, &source.pin);
+        }
+        ids
     }
 
     /// Returns the source of the pages of the last update.
     pub(crate) fn source(&self) -> Source {
-        self.reported.clone().expect("a page belongs to the last update")
+        self.reported.as_ref().expect("a page belongs to the last update").source.clone()
     }
 
     /// Checks that the changes have not moved to another cluster, where the client must continue.

@@ -246,19 +246,20 @@ impl Registry {
             // Its last watch may have gone during the comparison.
             let Some(group) = self.groups.get_mut(&number) else { continue };
             group.end = group.end.max(places.end);
-            group.idle.retain(|watch_id| {
+            // Nearly all of them leave, which is slow one by one.
+            for watch_id in mem::take(&mut group.idle) {
                 let stream = stream_of(&mut self.streams, watch_id.stream);
                 let watch = stream.watch(watch_id.id);
                 // A new watch may be ahead of the hub.
                 if watch.next >= places.end {
-                    return true;
+                    group.idle.insert(watch_id);
+                    continue;
                 }
                 let late = Position { offset: 0, ..places.end };
                 watch.next =
                     watch.next.max(if plant::WATCH_WAKES_LATE.is_planted() { late } else { places.start });
                 stream.make_ready(watch_id.id, &before);
-                false
-            });
+            }
         }
         while let Some(&(after, watch_id)) = self.early.first()
             && after <= revision
@@ -359,6 +360,28 @@ impl Registry {
         }
         stream.waker = Some(waker.clone());
         Next::Nothing
+    }
+
+    /// Gives a turn to the next ready watches of a stream, as long as they want the same changes as its last turn. They
+    /// stay ready unless [`Registry::advance`] follows.
+    pub(super) fn next_alike(
+        &mut self,
+        number: u64,
+        feed: &Feed,
+        wanted: Wanted,
+        count_max: usize,
+    ) -> Vec<i64> {
+        let stream = stream_of(&mut self.streams, number);
+        let is_alike = |id: &i64| {
+            stream.watches.get(id).is_some_and(|watch| {
+                (watch.group, watch.selection, watch.next) == (feed.number, wanted.selection, wanted.from)
+                    && !watch.is_early
+            })
+        };
+        let later = stream.ready.range((Bound::Excluded(stream.last_turn), Bound::Unbounded));
+        let ids: Vec<i64> = later.copied().take(count_max).take_while(is_alike).collect();
+        stream.last_turn = ids.last().copied().unwrap_or(stream.last_turn);
+        ids
     }
 
     /// Ends the turn of a watch, which has reported everything before `next`.
