@@ -260,6 +260,18 @@ impl Signals {
             _ = self.terminate.recv() => 143,
         }
     }
+
+    /// Waits for a signal that is no echo of the last one. One Ctrl-C reaches a container several times, since both `docker` and
+    /// its Compose plugin pass it on.
+    async fn next_after_echoes(&mut self, runtime: &Runtime) {
+        let echoes = async {
+            loop {
+                self.next().await;
+            }
+        };
+        let _ = runtime.timeout(ECHO, echoes).await;
+        self.next().await;
+    }
 }
 
 /// Runs everything from the arguments to the verdict.
@@ -570,7 +582,7 @@ impl Scene {
         };
         let released = tokio::select! {
             biased;
-            _ = signals.next() => Err(ClusterError("a second signal ended the cleaning up".to_owned())),
+            () = signals.next_after_echoes(runtime) => Err(ClusterError("a second signal ended the cleaning up".to_owned())),
             released = runtime.timeout(RELEASE, release) => {
                 released.unwrap_or_else(|_| Err(ClusterError(format!("not done in {RELEASE:?}"))))
             }
@@ -582,6 +594,8 @@ impl Scene {
     }
 }
 
+/// Time in which further signals count as the same one.
+const ECHO: Duration = Duration::from_secs(1);
 /// Time limit for the cleanup.
 const RELEASE: Duration = Duration::from_secs(60);
 

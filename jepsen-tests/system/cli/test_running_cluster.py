@@ -43,6 +43,8 @@ def test_an_interrupted_run_removes_its_keys_and_faults(rig: Rig, number: int) -
     eventually("a fault", lambda: cluster.kv("fault", "show", says="cut"))
 
     run.signal(number)
+    # Docker and `timeout` pass one signal on in several ways.
+    run.signal(signal.SIGTERM)
     run.wait(128 + number)
     assert_untouched(cluster)
 
