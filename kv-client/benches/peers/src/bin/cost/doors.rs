@@ -23,7 +23,7 @@ const REQUEST_COUNT: u32 = 6_400;
 /// Maximum number of puts of one caller.
 const PUT_COUNT_MAX: u32 = 300;
 /// The same for gets. They are cheaper, so it takes more of them to outweigh a regular task that runs once more or less.
-const GET_COUNT_MAX: u32 = 1_200;
+const GET_COUNT_MAX: u32 = 4_000;
 /// Number of requests of each caller before a measurement.
 const WARM_UP_COUNT: u32 = 8;
 /// Interval of [`Timing::Even`]. It is above the pause of a spare follower, which is 27 ms with the timers of these nodes.
