@@ -2,12 +2,13 @@
 
 import json
 import signal
+from typing import Any
 
 import pytest
 from rig import Cluster, Rig, eventually
 
 
-def keys_of(cluster, prefix):
+def keys_of(cluster: Cluster, prefix: str) -> dict[str, Any]:
     """Returns the metadata and the value of each key, by its name without the prefix."""
     lines = cluster.kv("list", prefix, "--values", "--output=json").stdout.splitlines()
     return {found["key"].removeprefix(prefix): found for found in map(json.loads, lines)}
@@ -52,7 +53,7 @@ def test_a_large_move_survives_an_interruption_and_a_failover(rig: Rig) -> None:
     values = {f"{number:06}": str(number) for number in range(100_000)}
     cluster.kv("import", "--prefix=old/", stdin=json.dumps(values))
 
-    def count(prefix):
+    def count(prefix: str) -> int:
         return int(cluster.kv("list", prefix, "--count").stdout)
 
     move = (rig.kv_client, "mv", "--prefix", "old/", "new/")
