@@ -57,6 +57,7 @@ class Peer(peer.Peer):
         self.half_open = {}
         self.waiting = {}  # for message 3: handshake, scid and address by the id of the connection to be
         self.dropped = 0
+        self.established = []  # also those that have ended, which `connections` soon forgets
 
     @classmethod
     async def start(cls, address=("127.0.0.1", 0), key=None, methods=None, loss=0.0, seed=0, cookies=False,
@@ -74,6 +75,7 @@ class Peer(peer.Peer):
 
     def on_connected(self, connection):
         """A process that was started anew ends what the older one left."""
+        self.established.append(connection)
         theirs = connection.theirs
         for other in list(self.connections.values()):
             if other.theirs.client_id == theirs.client_id and other.theirs.epoch != theirs.epoch:

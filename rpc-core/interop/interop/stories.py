@@ -189,7 +189,7 @@ async def rust_calls(key=None, rust=(), went=("Accepted",), **settings):
         out, _ = await caller.process.communicate()
         assert caller.process.returncode == 0, out.decode()
         assert len(service.tallied) == MANY and set(service.tallied.values()) == {1}
-        (connection,) = peer.connections.values()
+        (connection,) = peer.established
         names = "MaxData", "Cancel", "Seen", "META", "COMPRESSED"
         assert all(connection.came[name] for name in names), connection.came
         assert all(connection.went[name] for name in went), connection.went
