@@ -9,6 +9,7 @@
 
 mod answered;
 mod channel;
+mod deadlines;
 mod doorbell;
 mod driver;
 mod drops;

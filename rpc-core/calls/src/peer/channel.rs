@@ -199,7 +199,10 @@ impl Link {
         };
         state.waiting.open(conn, call, deadline, waker.clone());
         drop(state);
-        inner.doorbell.ring();
+        // The driver answers before it takes the lock, so a bell that still rings also stands for this call.
+        if !inner.doorbell.is_rung() {
+            inner.doorbell.ring();
+        }
         Ok(Ticket { conn, call, tag, passed })
     }
 

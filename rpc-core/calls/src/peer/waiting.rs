@@ -1,12 +1,15 @@
 //! Callers that wait for answers, and their deadlines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use rpc_core_runtime::Instant;
 use rpc_core_transport::conn::table::CallTable;
 use rpc_core_transport::endpoint::{CallId, ConnId, Form, LostReason};
+
+use super::deadlines::Deadlines;
 
 /// End of a transmission, as seen by the transport.
 #[derive(Debug)]
@@ -25,8 +28,7 @@ pub(super) enum Ended {
 #[derive(Debug, Default)]
 pub(super) struct Waiting {
     conns: BTreeMap<ConnId, Calls>,
-    /// All open calls, in the order of their deadlines.
-    open: BTreeSet<(Instant, ConnId, CallId)>,
+    open: Deadlines,
 }
 
 /// Calls of one connection: open ones, and ended ones whose result was not taken yet.
@@ -43,6 +45,19 @@ enum Waiter {
     Ended(Ended),
 }
 
+impl Waiter {
+    /// Ends an open call, and returns its deadline and the waker of its caller. One that has ended keeps its result.
+    fn end(&mut self, ended: Ended) -> Option<(Instant, Waker)> {
+        match mem::replace(self, Self::Ended(ended)) {
+            Self::Open { deadline, waker } => Some((deadline, waker)),
+            earlier => {
+                *self = earlier;
+                None
+            }
+        }
+    }
+}
+
 impl Waiting {
     /// Returns true if no call is open.
     pub(super) fn is_empty(&self) -> bool {
@@ -51,7 +66,7 @@ impl Waiting {
 
     /// Returns when [`Waiting::expired`] has calls to return.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.open.first().map(|(deadline, ..)| *deadline)
+        self.open.earliest()
     }
 
     /// Adds a call. `waker` is woken when it ends.
@@ -64,10 +79,8 @@ impl Waiting {
     /// Ends a call; returns the waker of its caller, which must be woken. Ignored if the call has no caller.
     pub(super) fn end(&mut self, conn: ConnId, call: CallId, ended: Ended) -> Option<Waker> {
         let waiter = self.conns.get_mut(&conn)?.calls.get_mut(call.0)?;
-        let Waiter::Open { deadline, waker } = waiter else { return None };
-        self.open.remove(&(*deadline, conn, call));
-        let waker = waker.clone();
-        *waiter = Waiter::Ended(ended);
+        let (deadline, waker) = waiter.end(ended)?;
+        self.open.remove((deadline, conn, call));
         Some(waker)
     }
 
@@ -104,27 +117,22 @@ impl Waiting {
         let removed = self.conns.get_mut(&conn)?.calls.remove(call.0)?;
         self.forget_if_over(conn);
         let Waiter::Open { deadline, .. } = &removed else { return None };
-        self.open.remove(&(*deadline, conn, call));
+        self.open.remove((*deadline, conn, call));
         Some(removed)
     }
 
     /// Returns the open calls whose deadline has passed.
     pub(super) fn expired(&self, now: Instant) -> Vec<(ConnId, CallId)> {
-        let expired = self.open.iter().take_while(|(deadline, ..)| *deadline <= now);
-        expired.map(|(_, conn, call)| (*conn, *call)).collect()
+        self.open.expired(now).collect()
     }
 
     /// Ends every open call; returns the wakers of the callers.
     pub(super) fn close(&mut self) -> Vec<Waker> {
         let mut wakers = Vec::new();
         for waiter in self.conns.values_mut().flat_map(|calls| calls.calls.iter_mut().map(|entry| entry.1)) {
-            if let Waiter::Open { .. } = waiter
-                && let Waiter::Open { waker, .. } = std::mem::replace(waiter, Waiter::Ended(Ended::Closed))
-            {
-                wakers.push(waker);
-            }
+            wakers.extend(waiter.end(Ended::Closed).map(|(_, waker)| waker));
         }
-        self.open.clear();
+        self.open = Deadlines::default();
         wakers
     }
 
