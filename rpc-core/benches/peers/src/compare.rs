@@ -27,7 +27,7 @@ pub struct Options {
     /// Cost of additional connections, from 1 to 1,000.
     #[arg(long, conflicts_with_all = ["wan", "loss"])]
     connections: bool,
-    /// Run for about a minute, with few loads and rounds; fail if a bar is missed by more than a factor of 2.
+    /// Run for about a minute, with few loads and rounds; fail if a bar is missed.
     #[arg(long, conflicts_with_all = ["wan", "loss", "connections"])]
     quick: bool,
     /// Number of rounds.
@@ -50,8 +50,6 @@ pub struct Options {
 /// Cores of client and server. Other processes (the link, the driver) are not pinned.
 const CLIENT_CORE: usize = 0;
 const SERVER_CORE: usize = 1;
-/// Allowed deviation from the bars in a quick run, which has few rounds and runs on busy machines.
-const QUICK_SLACK: f64 = 2.0;
 
 pub fn run(options: &Options) -> Result<()> {
     if std::thread::available_parallelism()?.get() < 2 {
@@ -80,7 +78,7 @@ pub fn run(options: &Options) -> Result<()> {
         report::print_scene(scene, &samples);
     }
     let bars = bars::bars(&scenes);
-    let slack = options.assert.or(options.quick.then_some(QUICK_SLACK));
+    let slack = options.assert.or(options.quick.then_some(1.0));
     let reached = report::print_bars(&bars, &samples, slack.unwrap_or(1.0));
     println!("\nload average after: {}", load_average());
 
@@ -95,7 +93,7 @@ pub fn run(options: &Options) -> Result<()> {
     }
     std::fs::write(&options.json, serde_json::to_vec_pretty(&document)?)?;
     if slack.is_some() && !reached {
-        bail!("a bar was missed by more than the slack");
+        bail!("a bar was missed");
     }
     Ok(())
 }
