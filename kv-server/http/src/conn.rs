@@ -2,6 +2,7 @@
 
 pub(crate) mod authority;
 pub(crate) mod buffered;
+mod frames;
 pub(crate) mod http2;
 pub(crate) mod link;
 pub(crate) mod meter;
