@@ -17,7 +17,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use itertools::Either;
 
-use super::chain::{Chain, Kept, Record};
+use super::chain::{Chain, Kept};
 use super::{ChangedRow, RowKey, Versions};
 use crate::machine::{RowSet, Version};
 use crate::state::host::rows::row::successor;
@@ -188,14 +188,14 @@ impl Versions {
             && let Some(removal) = self.unsettled.removals.first()
         {
             assert!(!removal.later.is_empty(), "a bulk removal is not sealed");
-            let keys: Vec<RowKey> = self.keys_left_by(&removal.set, &[]).take(count_max).cloned().collect();
-            count_max -= keys.len();
-            match keys.last() {
-                Some(last) => self.unsettled.removals[0].set.from = successor(last),
+            let rows = self.take_rows(count_max);
+            count_max -= rows.len();
+            match rows.last() {
+                Some((last, _)) => self.unsettled.removals[0].set.from = successor(last),
                 None => self.changes.extend(self.unsettled.removals.remove(0).later),
             }
-            for key in keys {
-                self.settle_row(key);
+            for (key, chain) in rows {
+                self.settle_row(key, chain);
             }
         }
         if self.unsettled.removals.is_empty() {
@@ -203,24 +203,33 @@ impl Versions {
         }
     }
 
-    fn settle_row(&mut self, key: RowKey) {
+    /// Takes up to `count_max` rows of the first bulk removal out of those that exist, ascending.
+    fn take_rows(&mut self, count_max: usize) -> Vec<(RowKey, Chain)> {
+        let Unsettled { removals, rewritten, .. } = &self.unsettled;
+        let set = &removals[0].set;
+        let (from, to) = (&set.from[..], set.to.as_deref());
+        if let Some(tag) = set.tag {
+            let keys = self.tags.keys(tag, from, to).filter(|key| !rewritten.contains(*key));
+            return keys.take(count_max).filter_map(|key| self.rows.remove_entry(key)).collect();
+        }
+        let end = to.map_or(Bound::Unbounded, |to| Bound::Excluded(RowKey::from(to.max(from))));
+        let bounds = (Bound::Included(RowKey::from(from)), end);
+        self.rows.extract_if(bounds, |key, _| !rewritten.contains(key)).take(count_max).collect()
+    }
+
+    fn settle_row(&mut self, key: RowKey, mut chain: Chain) {
         let Unsettled { revision, clock_ms, .. } = self.unsettled;
-        if self.unsettled.rewritten.contains(&key) {
-            return;
-        }
-        if let Some((key, mut chain)) = self.rows.remove_entry(&key) {
-            self.tags.change(&key, chain.version().tag, 0);
-            self.remove_without_row(&key, &mut chain, revision);
-            self.removed.insert(key.clone(), chain);
-            self.changes.push_back(ChangedRow { revision, key, clock_ms });
-        }
+        self.tags.change(&key, chain.version().tag, 0);
+        self.remove_without_row(&key, &mut chain, revision);
+        self.removed.insert(key.clone(), chain);
+        self.changes.push_back(ChangedRow { revision, key, clock_ms });
     }
 
     /// Adds a removal that has no row on the disk to the versions of a row, and counts it.
     pub(super) fn remove_without_row(&mut self, key: &[u8], chain: &mut Chain, revision: u64) {
         let version = Version { revision, created: chain.version().created, number: 0, tag: 0, size: 0 };
         self.count_version(key, &version);
-        let replaced = chain.push(Record::new(Kept::without_row(version), &[]), Bytes::new());
+        let replaced = chain.push_removal(Kept::without_row(version));
         self.count_replaced(key, replaced, revision);
     }
 }

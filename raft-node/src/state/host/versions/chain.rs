@@ -245,6 +245,20 @@ impl Chain {
         (kept, value_size)
     }
 
+    /// As [`Chain::push`] for a removal. The usual row has one version, and needs only one allocation here.
+    pub(crate) fn push_removal(&mut self, removal: Kept) -> (Kept, usize) {
+        if let Self::One(record) = self
+            && let (kept, value) = record.parts()
+            && !kept.version.is_removal()
+            && kept.version.revision != removal.version.revision
+        {
+            let value_size = value.len();
+            *record = Record::new(removal, &record.0[..record.0.len() - value_size]);
+            return (kept, value_size);
+        }
+        self.push(Record::new(removal, &[]), Bytes::new())
+    }
+
     /// Removes the earlier versions that only the change at `revision`, which is the oldest, has needed: the
     /// one that it replaced, and its own if that is a removal. An earlier removal went with its own revision.
     pub(crate) fn forget(&mut self, revision: u64) -> impl Iterator<Item = Kept> + use<> {
