@@ -4,7 +4,7 @@ use bytes::Buf;
 
 use super::http2::{CONTINUATION, DATA, END_HEADERS, FRAME_HEADER_SIZE, HEADERS, PREFACE, PUSH_PROMISE};
 
-/// Boundaries of the frames of HTTP/2 in the input of a connection.
+/// Boundaries of the frames of HTTP/2 in one direction of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Frames {
     pub(super) position: Position,
@@ -30,11 +30,23 @@ pub(super) enum Position {
 }
 
 impl Frames {
+    /// Begins to follow the input of a server.
     pub(super) fn new() -> Self {
         Self { position: Position::Preface { seen: 0 }, header: [0; FRAME_HEADER_SIZE], is_continued: false }
     }
 
-    /// Follows the next bytes of the input. Returns the number of DATA frames that begin in them.
+    /// Begins to follow the output of a server, which has no preface. Its `first` byte belongs to the size of a short frame, or to `HTTP/1.1`.
+    pub(super) fn of_output(first: u8) -> Self {
+        let position = if first == 0 { Position::Header { seen: 0 } } else { Position::Http1 };
+        Self { position, ..Self::new() }
+    }
+
+    /// Returns whether any frame may come next.
+    pub(super) fn is_at_boundary(&self) -> bool {
+        self.position == Position::Header { seen: 0 } && !self.is_continued
+    }
+
+    /// Follows the next bytes. Returns the number of DATA frames that begin in them.
     pub(super) fn follow(&mut self, mut bytes: &[u8]) -> usize {
         let mut data_frames = 0;
         while let Some((&byte, rest)) = bytes.split_first() {

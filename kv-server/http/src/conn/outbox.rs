@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::bdp_ping::{BDP_ACK, BdpAcks};
+
 /// Maximum size in bytes of what is collected. Larger writes are not copied.
 const COLLECTED_SIZE_MAX: usize = 16 << 10;
 /// Maximum size in bytes of an empty buffer that is kept.
@@ -26,6 +28,7 @@ struct Inner<T> {
     collected: Vec<u8>,
     /// Number of collected bytes that are already sent.
     sent: usize,
+    acks: BdpAcks,
 }
 
 impl<T> Clone for Outbox<T> {
@@ -36,7 +39,7 @@ impl<T> Clone for Outbox<T> {
 
 impl<T: AsyncWrite + Unpin> Outbox<T> {
     pub(crate) fn new(stream: T) -> Self {
-        Self(Arc::new(Mutex::new(Inner { stream, collected: Vec::new(), sent: 0 })))
+        Self(Arc::new(Mutex::new(Inner { stream, collected: Vec::new(), sent: 0, acks: BdpAcks::default() })))
     }
 
     /// Runs the future of the connection, and sends what it has written after each of its polls.
@@ -62,6 +65,18 @@ impl<T> Outbox<T> {
 }
 
 impl<T: AsyncWrite + Unpin> Inner<T> {
+    /// Collects `size` bytes, or sends some of them if they are many.
+    fn write(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>], size: usize) -> Poll<io::Result<usize>> {
+        if self.collected.len() + size > COLLECTED_SIZE_MAX {
+            ready!(self.send(cx))?;
+            if size > COLLECTED_SIZE_MAX {
+                return Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
+            }
+        }
+        parts.iter().for_each(|part| self.collected.extend_from_slice(part));
+        Poll::Ready(Ok(size))
+    }
+
     /// Sends what was collected.
     fn send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.collected.len() {
@@ -98,15 +113,16 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Outbox<T> {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let mut inner = self.lock();
-        let size = parts.iter().map(|part| part.len()).sum::<usize>();
-        if inner.collected.len() + size > COLLECTED_SIZE_MAX {
-            ready!(inner.send(cx))?;
-            if size > COLLECTED_SIZE_MAX {
-                return Pin::new(&mut inner.stream).poll_write_vectored(cx, parts);
-            }
+        if inner.acks.hold(parts) {
+            return Poll::Ready(Ok(BDP_ACK.len()));
         }
-        parts.iter().for_each(|part| inner.collected.extend_from_slice(part));
-        Poll::Ready(Ok(size))
+        let size = parts.iter().map(|part| part.len()).sum::<usize>();
+        if inner.acks.release(size) {
+            inner.collected.extend_from_slice(&BDP_ACK);
+        }
+        let written = ready!(inner.write(cx, parts, size))?;
+        inner.acks.note_written(parts, written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -130,9 +146,10 @@ mod tests {
     use std::pin::pin;
 
     use rpc_core::sim::World;
-    use tokio::io::AsyncWriteExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
+    use crate::conn::bdp_ping::HELD_SIZE_MAX;
 
     /// Stream that records the size of each write, until it is closed.
     #[derive(Clone, Default)]
@@ -176,6 +193,57 @@ mod tests {
             outbox.run(connection).await.unwrap();
         });
         assert_eq!(stream.0.lock().0, [8, 4, COLLECTED_SIZE_MAX + 1, 3]);
+    }
+
+    /// Returns what a peer receives of these writes, if its socket takes `room` bytes at a time.
+    fn received(writes: &[&[u8]], room: usize) -> Vec<u8> {
+        let writes: Vec<Vec<u8>> = writes.iter().map(|write| write.to_vec()).collect();
+        let (near, mut far) = duplex(room);
+        let outbox = Outbox::new(near);
+        let mut writer = outbox.clone();
+        World::new(1).run(async move {
+            let connection = pin!(async move {
+                for write in writes {
+                    writer.write_all(&write).await.unwrap();
+                }
+                writer.shutdown().await.unwrap();
+            });
+            let mut bytes = Vec::new();
+            let (sent, read) = tokio::join!(outbox.run(connection), far.read_to_end(&mut bytes));
+            sent.and(read).unwrap();
+            bytes
+        })
+    }
+
+    fn data(payload: &[u8]) -> Vec<u8> {
+        [&u32::try_from(payload.len()).unwrap().to_be_bytes()[1..], &[0, 0, 0, 0, 0, 1], payload].concat()
+    }
+
+    #[test]
+    fn small_answers_overtake_the_acknowledgement_of_a_bdp_ping_and_large_ones_do_not() {
+        let (small, large) = (data(b"small"), data(&[7; HELD_SIZE_MAX]));
+        let keepalive_ack = [&BDP_ACK[..9], &[0; 8]].concat();
+        for room in [10, 1 << 20] {
+            let writes: [&[u8]; 5] =
+                [&small, &[&BDP_ACK[..], &small].concat(), &keepalive_ack, &large, &small];
+            let expected: [&[u8]; 6] = [&small, &small, &keepalive_ack, &BDP_ACK, &large, &small];
+            assert!(received(&writes, room) == expected.concat(), "room for {room}");
+        }
+    }
+
+    #[test]
+    fn the_acknowledgement_never_lands_within_a_frame() {
+        let large = data(&[7; HELD_SIZE_MAX]);
+        let (head, payload) = large.split_at(9);
+        let expected: [&[u8]; 4] = [&large, &large, &BDP_ACK, &data(b"")];
+        assert!(received(&[&large, &BDP_ACK, head, payload, &data(b"")], 100) == expected.concat());
+    }
+
+    #[test]
+    fn a_value_with_the_bytes_of_the_acknowledgement_is_sent() {
+        for head in [&data(&BDP_ACK)[..9], b"HTTP/1.1 200 OK\r\n\r\n"] {
+            assert_eq!(received(&[head, &BDP_ACK], 100), [head, &BDP_ACK].concat());
+        }
     }
 
     #[test]
