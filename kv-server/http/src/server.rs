@@ -15,7 +15,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use futures_util::future::OptionFuture;
+use futures_util::stream::FuturesUnordered;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::service::Service;
@@ -397,10 +399,22 @@ impl Connections {
     ) {
         let link = Arc::new(Link::new(self.budget.clone(), address, access, admission.charge.is_some()));
         link.set_http2_charge(admission.http2_charge);
+        // The set polls its future only when that was woken. Otherwise each request would renew these waits, under locks
+        // that all connections share.
+        let mut unwanted = FuturesUnordered::from_iter([self.unwanted(&link)]);
         tokio::select! {
             biased;
             () = L::serve(&self, stream, &link) => {}
-            () = self.displaced(&link) => tracing::debug!(%address, "HTTP connection closed to make room"),
+            _ = unwanted.next() => {}
+        }
+    }
+
+    /// Completes when the port must close a connection at once.
+    async fn unwanted(&self, link: &Link) {
+        let address = link.address;
+        tokio::select! {
+            biased;
+            () = self.displaced(link) => tracing::debug!(%address, "HTTP connection closed to make room"),
             () = link.reader.evicted() => {
                 tracing::info!(%address, "HTTP connection closed: it takes no answers, and others need their memory");
             }
