@@ -410,6 +410,37 @@ fn many_watches_of_one_key_each_get_their_own_events() {
     });
 }
 
+#[test]
+fn a_burst_of_changes_is_coalesced_only_for_keys_with_many_watches() {
+    on_port(async |port: Port| {
+        let client = GrpcClient::new(&port).await;
+        let (requests, mut crowd) = client.open(WATCH, &create(watch_of("popular"))).await;
+        (1..100).for_each(|_| requests.send(&create(watch_of("popular"))));
+        for _ in 0..100 {
+            assert!(next(&mut crowd).await.created);
+        }
+        let (_requests, mut alone) = client.open(WATCH, &create(watch_of("quiet"))).await;
+        assert!(next(&mut alone).await.created);
+
+        for _ in 0..3 {
+            let both = ["popular", "quiet"]
+                .map(|key| RequestOp { request_put: Some(put(key, "1")), ..RequestOp::default() });
+            let txn = TxnRequest { success: both.into(), ..TxnRequest::default() };
+            let _: TxnResponse = call(&client, "KV/Txn", &txn).await.unwrap();
+        }
+
+        for _ in 0..3 {
+            assert_eq!(next(&mut alone).await.events.len(), 1);
+        }
+        let mut event_counts = vec![Vec::new(); 100];
+        for _ in 0..200 {
+            let answer = next(&mut crowd).await;
+            event_counts[answer.watch_id as usize].push(answer.events.len());
+        }
+        assert_eq!(event_counts, [[1, 2]; 100]);
+    });
+}
+
 /// An apiserver answers a list from its cache once a watch has reached the revision of the last write.
 #[test]
 fn progress_is_told_at_once_and_after_all_events() {

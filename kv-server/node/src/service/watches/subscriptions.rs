@@ -11,6 +11,7 @@
 //! admission for each page. Locks and elections wait in the same way. A follower with watches tells its
 //! leader, which then reports each commit to it at once.
 
+mod coalescing;
 mod hub;
 mod pages;
 mod registry;
@@ -26,6 +27,7 @@ use kv_port::watch::{Position, Selection, Update, Watch};
 use raft_node::host::{Compacted, Pin};
 use rpc_core::runtime::BoxFuture;
 
+use self::coalescing::Coalescing;
 pub(crate) use self::hub::Hub;
 pub(crate) use self::pages::Changed;
 use self::pages::{Division, Planner, Wanted};
@@ -49,7 +51,8 @@ pub(crate) struct Subscriber {
     /// Turn whose changes were too many for one read.
     unfinished: Option<(Turn, Planner)>,
     reported: Option<Reported>,
-    /// Wait before the next look for a leader.
+    coalescing: Coalescing,
+    /// Wait for further changes, or before the next look for a leader.
     pause: Option<BoxFuture<()>>,
 }
 
@@ -75,7 +78,8 @@ impl Subscriber {
 
     fn open(hub: Arc<Hub>, client: Client, sender: Sender, login: Login, division: Division) -> Self {
         let stream = hub.registry().open_stream(sender, login.caller != Caller::Root, division);
-        Self { hub, stream, client, login, unfinished: None, reported: None, pause: None }
+        let coalescing = Coalescing::default();
+        Self { hub, stream, client, login, unfinished: None, reported: None, coalescing, pause: None }
     }
 
     /// Returns the revision that the node has applied.
@@ -179,6 +183,13 @@ impl Subscriber {
     /// As [`kv_port::watch::Subscription::poll_update`].
     pub(crate) fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update> {
         self.reported = None;
+        // The timer starts only if a change comes too early, so a lone change wakes the stream once.
+        if let Some(end) =
+            self.coalescing.paused_until.take_if(|_| self.hub.registry().has_ready(self.stream))
+            && end > self.hub.runtime.now()
+        {
+            self.pause = Some(self.hub.runtime.sleep_until(end));
+        }
         for _ in 0..READS_PER_POLL {
             if let Some(pause) = &mut self.pause {
                 ready!(pause.as_mut().poll(cx));
@@ -192,7 +203,10 @@ impl Subscriber {
                         (turn, planner)
                     }
                     Next::Progress(revision) => return Poll::Ready(Update::Progress(revision)),
-                    Next::Nothing => return Poll::Pending,
+                    Next::Nothing => {
+                        self.coalescing.note_idle(|| self.hub.runtime.now());
+                        return Poll::Pending;
+                    }
                 },
             };
             let id = turn.id;
@@ -236,6 +250,7 @@ impl Subscriber {
         if plan.pages.is_empty() {
             return Ok(None);
         }
+        self.coalescing.note_report(turn.watch_count);
         self.reported = Some(Reported { source, wanted: turn.wanted, next: plan.next });
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
     }

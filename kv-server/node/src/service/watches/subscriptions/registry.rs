@@ -72,6 +72,8 @@ pub(super) struct Turn {
     pub(super) feed: Arc<Feed>,
     pub(super) wanted: Wanted,
     pub(super) pin: Arc<Pin>,
+    /// Number of watches of the feed, on all streams.
+    pub(super) watch_count: usize,
 }
 
 struct Group {
@@ -310,6 +312,11 @@ impl Registry {
         }
     }
 
+    /// Returns whether a watch of a stream waits for its turn.
+    pub(super) fn has_ready(&mut self, number: u64) -> bool {
+        !stream_of(&mut self.streams, number).ready.is_empty()
+    }
+
     /// Returns the next thing for a stream to do. Its ready watches take turns.
     pub(super) fn next(&mut self, number: u64, waker: &Waker) -> Next {
         // Without a task there are no watches, and none of them is behind.
@@ -346,7 +353,8 @@ impl Registry {
                 from: watch.next,
                 end: group.end.min(limit),
             };
-            return Next::Turn(Turn { id, feed: Arc::clone(&group.feed), wanted, pin: Arc::clone(pin) });
+            let (feed, pin) = (Arc::clone(&group.feed), Arc::clone(pin));
+            return Next::Turn(Turn { id, feed, wanted, pin, watch_count: group.watch_count });
         }
         match stream.progress {
             // If the last watch has just ended, the hub may never get there.

@@ -1,0 +1,41 @@
+//! Makes one message of the changes that follow each other quickly, if their keys have many watches. This module has no I/O.
+//!
+//! A message costs each watch, and its client, about as much for one change as for a hundred. So a stream that has reported such
+//! keys pauses before its next changes, the longer the more watches they have. A change after a quiet time is
+//! reported at once, and a stream that is behind never pauses.
+
+use std::mem;
+use std::time::Duration;
+
+use rpc_core::runtime::Instant;
+
+/// Minimum number of watches of the same keys, on all streams of a node, that causes a pause.
+const WATCH_COUNT_MIN: usize = 100;
+/// Length of the pause for each of them.
+const PAUSE_PER_WATCH: Duration = Duration::from_micros(50);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// Pauses of one stream.
+#[derive(Default)]
+pub(super) struct Coalescing {
+    /// Largest number of watches of the keys that the stream has reported since it was last idle.
+    watch_count: usize,
+    /// Time before which it reports nothing more.
+    pub(super) paused_until: Option<Instant>,
+}
+
+impl Coalescing {
+    /// Notes that the stream has reported keys that have `watch_count` watches.
+    pub(super) fn note_report(&mut self, watch_count: usize) {
+        self.watch_count = self.watch_count.max(watch_count);
+    }
+
+    /// Notes that it has reported everything.
+    pub(super) fn note_idle(&mut self, now: impl FnOnce() -> Instant) {
+        let watch_count = mem::take(&mut self.watch_count);
+        if watch_count >= WATCH_COUNT_MIN {
+            let pause = PAUSE_PER_WATCH * u32::try_from(watch_count).unwrap_or(u32::MAX);
+            self.paused_until = Some(now() + pause.min(PAUSE_MAX));
+        }
+    }
+}
