@@ -9,7 +9,7 @@ use kv_bench::processes;
 use nix::sys::resource::{UsageWho, getrusage};
 
 use crate::callgrind::{self, Work};
-use crate::doors::{Addresses, Callers, Timing, wave_count};
+use crate::doors::{self, Addresses, Callers, Timing, wave_count};
 use crate::nodes::Nodes;
 use crate::table::{Cost, Load};
 use crate::turns::Turns;
@@ -24,9 +24,9 @@ enum Part {
 /// Sends a load to the node at `address`. This runs in the child.
 pub async fn call(address: String, load: Load, is_warm_up: bool) -> Result<()> {
     let node = Addresses { udp: address, http: String::new() };
-    let mut callers = Callers::warm_up(load.door, load.request, load.callers, &node).await?;
+    let callers = Callers::warm_up(load.door, load.request, load.callers, &node).await?;
     if !is_warm_up {
-        callers.run(Timing::Free).await?;
+        doors::run(&mut [callers], Timing::Free).await?;
     }
     Ok(())
 }

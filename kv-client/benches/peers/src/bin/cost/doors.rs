@@ -97,21 +97,6 @@ impl Callers {
         Ok(callers)
     }
 
-    /// Sends the requests of a measurement, and returns their number.
-    pub async fn run(&mut self, timing: Timing) -> Result<f64> {
-        let caller_count = u32::try_from(self.callers.len())?;
-        let wave_count = wave_count(self.request, caller_count);
-        let mut ticks = interval(EVEN_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for _ in 0..wave_count {
-            if matches!(timing, Timing::Even) {
-                ticks.tick().await;
-            }
-            self.send_wave(self.request).await?;
-        }
-        Ok(f64::from(wave_count * caller_count))
-    }
-
     async fn send_wave(&mut self, request: Request) -> Result<()> {
         match request {
             Request::Get => try_join_all(self.callers.iter_mut().map(Caller::get)).await?,
@@ -119,6 +104,23 @@ impl Callers {
         };
         Ok(())
     }
+}
+
+/// Sends the requests of a measurement, one wave to each cluster in turn. Returns their number for one cluster.
+pub async fn run(clusters: &mut [Callers], timing: Timing) -> Result<f64> {
+    let (request, caller_count) = (clusters[0].request, u32::try_from(clusters[0].callers.len())?);
+    let wave_count = wave_count(request, caller_count);
+    let mut ticks = interval(EVEN_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    for _ in 0..wave_count {
+        if matches!(timing, Timing::Even) {
+            ticks.tick().await;
+        }
+        for callers in &mut *clusters {
+            callers.send_wave(request).await?;
+        }
+    }
+    Ok(f64::from(wave_count * caller_count))
 }
 
 struct Caller {

@@ -17,6 +17,7 @@ use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use kv_bench::processes;
 
+use crate::callgrind::Work;
 use crate::doors::{Callers, Door, Request, Timing};
 use crate::nodes::{Nodes, Receiver, Tool};
 use crate::table::{Cost, Load, Row};
@@ -55,7 +56,7 @@ struct Options {
     /// Folder on a disk. The data of all nodes is in a temporary folder below it.
     #[arg(long, default_value_os_t = env::temp_dir())]
     folder: PathBuf,
-    /// First of six ports on 127.0.0.1.
+    /// First of twelve ports on 127.0.0.1.
     #[arg(long, default_value_t = 22_100)]
     port: u16,
     /// Be the server of the floor at this address.
@@ -93,12 +94,14 @@ impl Options {
         Ok(Side {
             server: self.kv_server.clone(),
             client: env::current_exe()?,
+            port: self.port,
             profiles: self.profiles.clone(),
         })
     }
 
     fn baseline(&self) -> Option<Side> {
-        Some(Side { server: self.baseline.clone()?, client: self.baseline_client.clone()?, profiles: None })
+        let (server, client) = (self.baseline.clone()?, self.baseline_client.clone()?);
+        Some(Side { server, client, port: self.port + nodes::PORT_COUNT, profiles: None })
     }
 }
 
@@ -106,8 +109,16 @@ impl Options {
 struct Side {
     server: PathBuf,
     client: PathBuf,
+    /// First port of its nodes.
+    port: u16,
     /// Folder in which its profiles are kept.
     profiles: Option<PathBuf>,
+}
+
+impl Side {
+    fn start(&self, receiver: Receiver, tool: Tool, folder: &Path) -> Result<Nodes> {
+        Nodes::start(receiver, tool, &self.server, folder, self.port)
+    }
 }
 
 fn main() -> Result<()> {
@@ -147,19 +158,22 @@ async fn measure(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Counts the loads of one cluster, in turn with the baseline and with our programs.
+/// Counts the loads of one cluster, with our programs and with the baseline.
 async fn compare(options: &Options, loads: &[Load], folder: &Path) -> Result<Vec<Row>> {
     let mut rows: Vec<_> = loads.iter().copied().map(Row::new).collect();
     let Some(Load { receiver, .. }) = loads.first() else { return Ok(rows) };
+    let mut sides = vec![options.measured()?];
     // The floor is none of our programs.
-    let baseline = options.baseline().filter(|_| *receiver != Receiver::Floor);
+    sides.extend(options.baseline().filter(|_| *receiver != Receiver::Floor));
     for round in 1..=ROUNDS_MAX {
-        if let Some(baseline) = &baseline {
-            let costs = count(baseline, loads, folder, options.port).await?;
-            rows.iter_mut().zip(costs).for_each(|(row, cost)| row.baseline.push(cost));
+        let counts = match receiver {
+            Receiver::Client => count_clients(&sides, loads, folder).await?,
+            _ => count_nodes(&sides, loads, folder).await?,
+        };
+        for (row, costs) in rows.iter_mut().zip(counts) {
+            row.costs.push(costs[0]);
+            row.baseline.extend(costs.get(1));
         }
-        let costs = count(&options.measured()?, loads, folder, options.port).await?;
-        rows.iter_mut().zip(costs).for_each(|(row, cost)| row.costs.push(cost));
         if round == 1 && !rows.iter().any(Row::has_grown) {
             break;
         }
@@ -167,23 +181,40 @@ async fn compare(options: &Options, loads: &[Load], folder: &Path) -> Result<Vec
     Ok(rows)
 }
 
-/// Returns the costs of the loads of one cluster.
-async fn count(side: &Side, loads: &[Load], folder: &Path, port: u16) -> Result<Vec<Cost>> {
-    let receiver = loads[0].receiver;
-    let start = |tool| Nodes::start(receiver, tool, &side.server, folder, port);
-    let kept = side.profiles.as_deref();
-    let nodes = start(Tool::None)?;
-    if receiver == Receiver::Client {
-        let mut costs = Vec::new();
-        for &load in loads {
-            costs.push(client::count(&side.client, &nodes, load, folder, kept).await?);
+/// Returns, for each load, its cost to the client of each side.
+async fn count_clients(sides: &[Side], loads: &[Load], folder: &Path) -> Result<Vec<Vec<Cost>>> {
+    let mut counts = vec![Vec::new(); loads.len()];
+    for side in sides {
+        let nodes = side.start(Receiver::Client, Tool::None, folder)?;
+        for (&load, costs) in loads.iter().zip(&mut counts) {
+            costs.push(client::count(&side.client, &nodes, load, folder, side.profiles.as_deref()).await?);
         }
-        return Ok(costs);
+    }
+    Ok(counts)
+}
+
+/// Returns, for each load, its cost to the nodes of each side.
+async fn count_nodes(sides: &[Side], loads: &[Load], folder: &Path) -> Result<Vec<Vec<Cost>>> {
+    let first = loads[0];
+    let mut wake_ups = Vec::new();
+    for side in sides {
+        wake_ups.push(count_wake_ups(side.start(first.receiver, Tool::None, folder)?, loads).await?);
     }
 
-    let wake_ups = count_wake_ups(nodes, loads).await?;
-    let work = count_work(start(Tool::Callgrind)?, loads, kept).await?;
-    Ok(work.into_iter().zip(wake_ups).map(|(work, wake_ups)| Cost { work, wake_ups }).collect())
+    let mut clusters = Vec::new();
+    for side in sides {
+        let nodes = side.start(first.receiver, Tool::Callgrind, folder)?;
+        // valgrind translates code when it first runs, which can cause an election. That must be over before a row begins.
+        Callers::warm_up(first.door, first.request, 1, &nodes.wait_for_target().await?).await?;
+        clusters.push(nodes);
+    }
+    let mut counts = Vec::new();
+    for (number, &load) in loads.iter().enumerate() {
+        let work = count_work(&mut clusters, load, sides[0].profiles.as_deref()).await?;
+        let cost = |(work, wake_ups): (Work, &Vec<f64>)| Cost { work, wake_ups: wake_ups[number] };
+        counts.push(work.into_iter().zip(&wake_ups).map(cost).collect());
+    }
+    Ok(counts)
 }
 
 /// Returns the wake-ups per request of each load. valgrind runs one thread at a time, so these nodes run without it.
@@ -191,43 +222,45 @@ async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
     let mut counts = Vec::new();
     for load in loads {
         let target = nodes.wait_for_target().await?;
-        let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
+        let mut callers = [Callers::warm_up(load.door, load.request, load.callers, &target).await?];
         let before = nodes.wake_ups()?;
-        let request_count = callers.run(Timing::Free).await?;
+        let request_count = doors::run(&mut callers, Timing::Free).await?;
         counts.push(nodes.wake_ups()?.saturating_sub(before) as f64 / request_count);
     }
     Ok(counts)
 }
 
-/// Returns the work per request of each load. It includes what the timers of the nodes cause meanwhile.
-async fn count_work(mut nodes: Nodes, loads: &[Load], kept: Option<&Path>) -> Result<Vec<callgrind::Work>> {
-    // valgrind translates code when it first runs, which can cause an election. That must be over before a row begins.
-    if let Some(first) = loads.first() {
-        Callers::warm_up(first.door, first.request, 1, &nodes.wait_for_target().await?).await?;
-    }
-
-    let mut measured = Vec::new();
-    for load in loads {
+/// Returns the work per request of each cluster, and keeps the profiles of the first one in `kept`.
+///
+/// It includes what the timers of the nodes cause meanwhile, which is more while the machine is slow. The clusters get their waves
+/// in turn, so that time is the same for all of them.
+async fn count_work(clusters: &mut [Nodes], load: Load, kept: Option<&Path>) -> Result<Vec<Work>> {
+    let mut targets = Vec::new();
+    let mut callers = Vec::new();
+    for nodes in clusters.iter() {
         let target = nodes.wait_for_target().await?;
-        let mut callers = Callers::warm_up(load.door, load.request, load.callers, &target).await?;
-        nodes.take_profiles()?;
-        let timing = match (load.callers, load.request, load.receiver) {
-            (1, Request::Put, Receiver::Leader | Receiver::Follower) => Timing::Even,
-            _ => Timing::Free,
-        };
-        let turns = Turns::begin(nodes.process_ids())?;
-        let request_count = callers.run(timing).await?;
-        turns.end()?;
-        let profiles = nodes.take_profiles()?;
-        ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
-
-        if let Some(kept) = kept {
-            fs::create_dir_all(kept)?;
-            for (node, profile) in profiles.iter().enumerate() {
-                fs::copy(profile, kept.join(format!("{}.{node}", load.words().join("-"))))?;
-            }
-        }
-        measured.push(callgrind::read(&profiles)?.per(request_count));
+        callers.push(Callers::warm_up(load.door, load.request, load.callers, &target).await?);
+        targets.push(target);
     }
-    Ok(measured)
+    let timing = match (load.callers, load.request, load.receiver) {
+        (1, Request::Put, Receiver::Leader | Receiver::Follower) => Timing::Even,
+        _ => Timing::Free,
+    };
+
+    nodes::take_profiles(clusters)?;
+    let turns = Turns::begin(clusters.iter().flat_map(Nodes::process_ids))?;
+    let request_count = doors::run(&mut callers, timing).await?;
+    turns.end()?;
+    let profiles = nodes::take_profiles(clusters)?;
+
+    for (nodes, target) in clusters.iter().zip(targets) {
+        ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
+    }
+    if let Some(kept) = kept {
+        fs::create_dir_all(kept)?;
+        for (node, profile) in profiles[0].iter().enumerate() {
+            fs::copy(profile, kept.join(format!("{}.{node}", load.words().join("-"))))?;
+        }
+    }
+    profiles.iter().map(|profiles| Ok(callgrind::read(profiles)?.per(request_count))).collect()
 }

@@ -14,6 +14,8 @@ use crate::callgrind;
 use crate::doors::Addresses;
 
 const NODE_COUNT_MAX: u16 = 3;
+/// Number of ports of a cluster.
+pub const PORT_COUNT: u16 = 2 * NODE_COUNT_MAX;
 const START_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Node that receives the requests.
@@ -57,7 +59,7 @@ impl Nodes {
             Receiver::Floor => env::current_exe()?,
             _ => fs::canonicalize(server).with_context(|| server.display().to_string())?,
         };
-        let mut launcher = Launcher::new(&parent.join("cluster"), port..port + 2 * NODE_COUNT_MAX)?;
+        let mut launcher = Launcher::new(&parent.join(format!("cluster-{port}")), port..port + PORT_COUNT)?;
         let mut nodes = Vec::new();
         for id in 0..count {
             let addresses = Addresses { udp: address(id), http: address(NODE_COUNT_MAX + id) };
@@ -99,9 +101,8 @@ impl Nodes {
         self.launcher.pids().into_iter()
     }
 
-    /// Returns the files with each node's work since the last call.
-    pub fn take_profiles(&mut self) -> Result<Vec<PathBuf>> {
-        callgrind::dump(self.process_ids())?;
+    /// Returns the files that the nodes have just written.
+    fn next_profiles(&mut self) -> Result<Vec<PathBuf>> {
         self.profile_count += 1;
         let name = format!("profile.{}", self.profile_count);
         (0..self.nodes.len()).map(|node| Ok(self.launcher.node_folder(node)?.join(&name))).collect()
@@ -120,4 +121,10 @@ impl Nodes {
         }
         Ok(sum)
     }
+}
+
+/// Returns, for each cluster, the files with each node's work since the last call.
+pub fn take_profiles(clusters: &mut [Nodes]) -> Result<Vec<Vec<PathBuf>>> {
+    callgrind::dump(clusters.iter().flat_map(Nodes::process_ids))?;
+    clusters.iter_mut().map(Nodes::next_profiles).collect()
 }
