@@ -422,22 +422,31 @@ fn a_burst_of_changes_is_coalesced_only_for_keys_with_many_watches() {
         let (_requests, mut alone) = client.open(WATCH, &create(watch_of("quiet"))).await;
         assert!(next(&mut alone).await.created);
 
-        for _ in 0..3 {
+        let write = async || {
             let both = ["popular", "quiet"]
                 .map(|key| RequestOp { request_put: Some(put(key, "1")), ..RequestOp::default() });
             let txn = TxnRequest { success: both.into(), ..TxnRequest::default() };
             let _: TxnResponse = call(&client, "KV/Txn", &txn).await.unwrap();
+        };
+
+        // Only the two that are applied together begin a pause, and it gathers all that follow.
+        for _ in 0..3 {
+            write().await;
+        }
+        tokio::join!(biased; write(), write());
+        for _ in 0..3 {
+            write().await;
         }
 
-        for _ in 0..3 {
-            assert_eq!(next(&mut alone).await.events.len(), 1);
+        for event_count in [1, 1, 1, 2, 1, 1, 1] {
+            assert_eq!(next(&mut alone).await.events.len(), event_count);
         }
         let mut event_counts = vec![Vec::new(); 100];
-        for _ in 0..200 {
+        for _ in 0..500 {
             let answer = next(&mut crowd).await;
             event_counts[answer.watch_id as usize].push(answer.events.len());
         }
-        assert_eq!(event_counts, [[1, 2]; 100]);
+        assert_eq!(event_counts, [[1, 1, 1, 2, 3]; 100]);
     });
 }
 

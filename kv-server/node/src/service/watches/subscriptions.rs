@@ -250,7 +250,7 @@ impl Subscriber {
         if plan.pages.is_empty() {
             return Ok(None);
         }
-        self.coalescing.note_report(turn.watch_count);
+        self.coalescing.note_report(&plan.pages, turn.watch_count);
         self.reported = Some(Reported { source, wanted: turn.wanted, next: plan.next });
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
     }

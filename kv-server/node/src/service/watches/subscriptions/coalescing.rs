@@ -1,12 +1,14 @@
 //! Makes one message of the changes that follow each other quickly, if their keys have many watches. This module has no I/O.
 //!
-//! A message costs each watch, and its client, about as much for one change as for a hundred. So a stream that has reported such
-//! keys pauses before its next changes, the longer the more watches they have. A change after a quiet time is
-//! reported at once, and a stream that is behind never pauses.
+//! A message costs each watch, and its client, about as much for one change as for a hundred. So a stream that had several
+//! revisions of such keys to report at once pauses before its next changes, the longer the more watches they have. While it keeps
+//! up with each revision, it does not: their writer may be waiting for the watchers, so that a pause would gather nothing.
+//! A stream that is behind never pauses either.
 
 use std::mem;
 use std::time::Duration;
 
+use kv_port::watch::Page;
 use rpc_core::runtime::Instant;
 
 /// Minimum number of watches of the same keys, on all streams of a node, that causes a pause.
@@ -18,16 +20,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Pauses of one stream.
 #[derive(Default)]
 pub(super) struct Coalescing {
-    /// Largest number of watches of the keys that the stream has reported since it was last idle.
+    /// Largest number of watches of the keys whose bursts the stream has reported since it was last idle.
     watch_count: usize,
     /// Time before which it reports nothing more.
     pub(super) paused_until: Option<Instant>,
 }
 
 impl Coalescing {
-    /// Notes that the stream has reported keys that have `watch_count` watches.
-    pub(super) fn note_report(&mut self, watch_count: usize) {
-        self.watch_count = self.watch_count.max(watch_count);
+    /// Notes that the stream has reported `pages` of keys that have `watch_count` watches.
+    pub(super) fn note_report(&mut self, pages: &[Page], watch_count: usize) {
+        let is_burst = pages.iter().any(|page| page.from.revision < page.end.revision);
+        if is_burst {
+            self.watch_count = self.watch_count.max(watch_count);
+        }
     }
 
     /// Notes that it has reported everything.
