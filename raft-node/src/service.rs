@@ -312,11 +312,12 @@ impl Served {
             async move {
                 let lifecycle = lifecycle.ok_or(Denied::NotRunning)?;
                 let runtime = lifecycle.runtime.clone();
+                let arrived_at = runtime.now();
                 let handled = async {
                     let running =
                         lifecycle.enter(header).await.inspect_err(|_| lifecycle.ask_caller(header, &ctx))?;
                     lifecycle.acquaint(&running, &header, &ctx).await?;
-                    running.network.return_paths.note(header.from.incarnation, &ctx, None);
+                    running.network.return_paths.note(header.from.incarnation, &ctx, arrived_at, None);
                     handler(ctx, Called { lifecycle, running, header }, body).await
                 };
                 runtime.enter(handled).await

@@ -38,7 +38,8 @@ impl Lifecycle {
         let Some(network) = self.network.get() else { return };
         // An address that this node's settings do not list may be a mistake, so a newcomer must answer there.
         let is_listed = |address: &&str| self.config.members.iter().any(|(_, listed)| listed == address);
-        network.return_paths.note(other.name.incarnation, ctx, other.address.as_deref().filter(is_listed));
+        let address = other.address.as_deref().filter(is_listed);
+        network.return_paths.note(other.name.incarnation, ctx, self.runtime.now(), address);
     }
 
     /// Asks an unknown caller who it is, if some member is silent: its connection may be the only way to that member. Followers

@@ -40,8 +40,9 @@ struct Caller {
 }
 
 impl ReturnPaths {
-    /// Records that the node of `incarnation` has made the call of `ctx`. `address` is the one that it gives as its own.
-    pub(crate) fn note(&self, incarnation: u128, ctx: &Ctx, address: Option<&str>) {
+    /// Records that the node of `incarnation` has made the call of `ctx`, and was running at `alive_at`. `address` is the one
+    /// that it gives as its own.
+    pub(crate) fn note(&self, incarnation: u128, ctx: &Ctx, alive_at: Instant, address: Option<&str>) {
         let Some(connection) = ctx.caller.connection() else { return };
         let all = &mut *self.0.lock();
         let is_known = |it: &Caller| {
@@ -49,6 +50,10 @@ impl ReturnPaths {
         };
         let known = all.by_incarnation.get(&incarnation);
         if known.is_some_and(is_known) || all.clones.contains(&ctx.client_id) {
+            return;
+        }
+        // A call can wait here while its process ends and the next one starts. That does not show that both run.
+        if known.is_some_and(|known| known.process != ctx.client_id && alive_at < known.since) {
             return;
         }
         let address = address.or_else(|| known?.address.as_deref()).map(str::to_owned);
