@@ -110,13 +110,13 @@ impl Callers {
 pub async fn run(clusters: &mut [Callers], timing: Timing) -> Result<f64> {
     let (request, caller_count) = (clusters[0].request, u32::try_from(clusters[0].callers.len())?);
     let wave_count = wave_count(request, caller_count);
-    let mut ticks = interval(EVEN_INTERVAL);
+    let mut ticks = interval(EVEN_INTERVAL / u32::try_from(clusters.len())?);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for _ in 0..wave_count {
-        if matches!(timing, Timing::Even) {
-            ticks.tick().await;
-        }
         for callers in &mut *clusters {
+            if matches!(timing, Timing::Even) {
+                ticks.tick().await;
+            }
             callers.send_wave(request).await?;
         }
     }

@@ -201,12 +201,12 @@ async fn count_nodes(sides: &[Side], loads: &[Load], folder: &Path) -> Result<Ve
         wake_ups.push(count_wake_ups(side.start(first.receiver, Tool::None, folder)?, loads).await?);
     }
 
-    let mut clusters = Vec::new();
-    for side in sides {
-        let nodes = side.start(first.receiver, Tool::Callgrind, folder)?;
+    // Some tasks begin at a certain age of a node, such as the scrubber. They must count for the same row on all sides.
+    let started = sides.iter().map(|side| side.start(first.receiver, Tool::Callgrind, folder));
+    let mut clusters = started.collect::<Result<Vec<_>>>()?;
+    for nodes in &clusters {
         // valgrind translates code when it first runs, which can cause an election. That must be over before a row begins.
         Callers::warm_up(first.door, first.request, 1, &nodes.wait_for_target().await?).await?;
-        clusters.push(nodes);
     }
     let mut counts = Vec::new();
     for (number, &load) in loads.iter().enumerate() {
