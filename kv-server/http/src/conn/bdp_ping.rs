@@ -38,7 +38,12 @@ impl BdpAcks {
 
     /// Returns whether the caller must send the held acknowledgement before the next write of `size` bytes.
     pub(super) fn release(&mut self, size: usize) -> bool {
-        self.is_between_frames() && self.overtaken_size.take_if(|sent| *sent + size > HELD_SIZE_MAX).is_some()
+        let is_overdue = self.overtaken_size.is_some_and(|sent| sent + size > HELD_SIZE_MAX);
+        let is_released = is_overdue && self.is_between_frames();
+        if is_released {
+            self.overtaken_size = None;
+        }
+        is_released
     }
 
     /// Notes that the first `size` bytes of `parts` were written.

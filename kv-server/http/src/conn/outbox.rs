@@ -73,7 +73,9 @@ impl<T: AsyncWrite + Unpin> Inner<T> {
                 return Pin::new(&mut self.stream).poll_write_vectored(cx, parts);
             }
         }
-        parts.iter().for_each(|part| self.collected.extend_from_slice(part));
+        for part in parts {
+            self.collected.extend_from_slice(part);
+        }
         Poll::Ready(Ok(size))
     }
 
@@ -221,7 +223,8 @@ mod tests {
 
     #[test]
     fn small_answers_overtake_the_acknowledgement_of_a_bdp_ping_and_large_ones_do_not() {
-        let (small, large) = (data(b"small"), data(&[7; HELD_SIZE_MAX]));
+        let small = data(b"small");
+        let large = data(&[7; HELD_SIZE_MAX]);
         let keepalive_ack = [&BDP_ACK[..9], &[0; 8]].concat();
         for room in [10, 1 << 20] {
             let writes: [&[u8]; 5] =

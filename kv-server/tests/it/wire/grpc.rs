@@ -415,7 +415,9 @@ fn a_burst_of_changes_is_coalesced_only_for_keys_with_many_watches() {
     on_port(async |port: Port| {
         let client = GrpcClient::new(&port).await;
         let (requests, mut crowd) = client.open(WATCH, &create(watch_of("popular"))).await;
-        (1..100).for_each(|_| requests.send(&create(watch_of("popular"))));
+        for _ in 1..100 {
+            requests.send(&create(watch_of("popular")));
+        }
         for _ in 0..100 {
             assert!(next(&mut crowd).await.created);
         }

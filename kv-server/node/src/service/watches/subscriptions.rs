@@ -184,11 +184,11 @@ impl Subscriber {
     pub(crate) fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update> {
         self.reported = None;
         // The timer starts only if a change comes too early, so a lone change wakes the stream once.
-        if let Some(end) =
-            self.coalescing.paused_until.take_if(|_| self.hub.registry().has_ready(self.stream))
-            && end > self.hub.runtime.now()
-        {
-            self.pause = Some(self.hub.runtime.sleep_until(end));
+        if self.coalescing.has_pause() && self.hub.registry().has_ready(self.stream) {
+            let end = self.coalescing.take_pause(self.hub.runtime.now());
+            if let Some(end) = end {
+                self.pause = Some(self.hub.runtime.sleep_until(end));
+            }
         }
         for _ in 0..READS_PER_POLL {
             if let Some(pause) = &mut self.pause {

@@ -108,7 +108,8 @@ impl Callers {
 
 /// Sends the requests of a measurement, one wave to each cluster in turn. Returns their number for one cluster.
 pub async fn run(clusters: &mut [Callers], timing: Timing) -> Result<f64> {
-    let (request, caller_count) = (clusters[0].request, u32::try_from(clusters[0].callers.len())?);
+    let request = clusters[0].request;
+    let caller_count = u32::try_from(clusters[0].callers.len())?;
     let wave_count = wave_count(request, caller_count);
     let mut ticks = interval(EVEN_INTERVAL / u32::try_from(clusters.len())?);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

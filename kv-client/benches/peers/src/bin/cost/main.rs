@@ -100,7 +100,8 @@ impl Options {
     }
 
     fn baseline(&self) -> Option<Side> {
-        let (server, client) = (self.baseline.clone()?, self.baseline_client.clone()?);
+        let server = self.baseline.clone()?;
+        let client = self.baseline_client.clone()?;
         Some(Side { server, client, port: self.port + nodes::PORT_COUNT, profiles: None })
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Coalescing {
     /// Largest number of watches of the keys whose bursts the stream has reported since it was last idle.
     watch_count: usize,
     /// Time before which it reports nothing more.
-    pub(super) paused_until: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl Coalescing {
@@ -42,5 +42,16 @@ impl Coalescing {
             let pause = PAUSE_PER_WATCH * u32::try_from(watch_count).unwrap_or(u32::MAX);
             self.paused_until = Some(now() + pause.min(PAUSE_MAX));
         }
+    }
+
+    /// Returns whether its next changes may have to wait.
+    pub(super) fn has_pause(&self) -> bool {
+        self.paused_until.is_some()
+    }
+
+    /// Returns the time until which they wait, unless that has passed. A pause holds them up only once.
+    pub(super) fn take_pause(&mut self, now: Instant) -> Option<Instant> {
+        let end = self.paused_until.take()?;
+        (end > now).then_some(end)
     }
 }

@@ -353,7 +353,8 @@ impl Registry {
                 from: watch.next,
                 end: group.end.min(limit),
             };
-            let (feed, pin) = (Arc::clone(&group.feed), Arc::clone(pin));
+            let feed = Arc::clone(&group.feed);
+            let pin = Arc::clone(pin);
             return Next::Turn(Turn { id, feed, wanted, pin, watch_count: group.watch_count });
         }
         match stream.progress {
