@@ -3,14 +3,13 @@
 import signal
 
 import pytest
-from rig import TOP, Cluster, Rig, eventually
+from rig import Cluster, Rig, eventually
 
 FAULTS = {"enable-faults": "true"}
 
 
 def command(rig: Rig, endpoints: str, *options: object) -> list[object]:
-    # The gate's programs are those of the image, which has no jepsen-tests.
-    program = rig.settings.jepsen_tests or TOP / "target/debug/jepsen-tests"
+    program = rig.jepsen_tests()
     return [program, "run", "--endpoints", endpoints, f"--seed={rig.seed}", "--out", rig.folder / "run", *options]
 
 
