@@ -78,10 +78,13 @@ impl Connection {
         Ok((sending, Answers { head: Some(answer), body: None, buffer: BytesMut::new() }))
     }
 
+    pub async fn status(&self) -> Result<StatusResponse> {
+        self.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await
+    }
+
     /// Returns whether the node at the other end is the leader.
     pub async fn is_leader(&self) -> Result<bool> {
-        let status: StatusResponse =
-            self.ask("/etcdserverpb.Maintenance/Status", &StatusRequest::default()).await?;
+        let status = self.status().await?;
         Ok(status.leader != 0 && status.header.is_some_and(|header| header.member_id == status.leader))
     }
 }

@@ -179,4 +179,6 @@ pub struct StatusResponse {
     pub header: Option<Header>,
     #[prost(uint64, tag = "4")]
     pub leader: u64,
+    #[prost(uint64, tag = "6")]
+    pub raft_term: u64,
 }

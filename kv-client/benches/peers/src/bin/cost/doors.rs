@@ -30,7 +30,7 @@ const WARM_UP_COUNT: u32 = 8;
 const EVEN_INTERVAL: Duration = Duration::from_millis(35);
 
 /// Addresses of one node.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Addresses {
     pub udp: String,
     pub http: String,

@@ -13,7 +13,7 @@ mod turns;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::{Parser, ValueEnum};
 use kv_bench::processes;
 
@@ -25,6 +25,8 @@ use crate::turns::Turns;
 
 /// Number of rounds for a cluster in which a row seems to have grown. Their median decides.
 const ROUNDS_MAX: usize = 3;
+/// Number of attempts to count a row without an election.
+const ATTEMPTS_MAX: usize = 5;
 
 /// Counts the instructions, allocations, system calls and wake-ups of a request
 #[derive(Debug, Parser)]
@@ -211,7 +213,7 @@ async fn count_nodes(sides: &[Side], loads: &[Load], folder: &Path) -> Result<Ve
     }
     let mut counts = Vec::new();
     for (number, &load) in loads.iter().enumerate() {
-        let work = count_work(&mut clusters, load, sides[0].profiles.as_deref()).await?;
+        let work = count_undisturbed(&mut clusters, load, sides[0].profiles.as_deref()).await?;
         let cost = |(work, wake_ups): (Work, &Vec<f64>)| Cost { work, wake_ups: wake_ups[number] };
         counts.push(work.into_iter().zip(&wake_ups).map(cost).collect());
     }
@@ -231,17 +233,29 @@ async fn count_wake_ups(nodes: Nodes, loads: &[Load]) -> Result<Vec<f64>> {
     Ok(counts)
 }
 
+/// As [`count_work`], but counts again after an election, which adds its own work and can fail a request.
+async fn count_undisturbed(clusters: &mut [Nodes], load: Load, kept: Option<&Path>) -> Result<Vec<Work>> {
+    let row = load.words().join(" ");
+    for _ in 0..ATTEMPTS_MAX {
+        let terms = nodes::terms(clusters).await?;
+        let work = count_work(clusters, load, kept).await;
+        if nodes::terms(clusters).await? == terms {
+            return work;
+        }
+        eprintln!("{row}: an election has spoiled this count");
+    }
+    bail!("{row}: each of {ATTEMPTS_MAX} attempts had an election, so the machine is too busy")
+}
+
 /// Returns the work per request of each cluster, and keeps the profiles of the first one in `kept`.
 ///
 /// It includes what the timers of the nodes cause meanwhile, which is more while the machine is slow. The clusters get their waves
 /// in turn, so that time is the same for all of them.
 async fn count_work(clusters: &mut [Nodes], load: Load, kept: Option<&Path>) -> Result<Vec<Work>> {
-    let mut targets = Vec::new();
     let mut callers = Vec::new();
     for nodes in clusters.iter() {
         let target = nodes.wait_for_target().await?;
         callers.push(Callers::warm_up(load.door, load.request, load.callers, &target).await?);
-        targets.push(target);
     }
     let timing = match (load.callers, load.request, load.receiver) {
         (1, Request::Put, Receiver::Leader | Receiver::Follower) => Timing::Even,
@@ -250,13 +264,11 @@ async fn count_work(clusters: &mut [Nodes], load: Load, kept: Option<&Path>) -> 
 
     nodes::take_profiles(clusters)?;
     let turns = Turns::begin(clusters.iter().flat_map(Nodes::process_ids))?;
-    let request_count = doors::run(&mut callers, timing).await?;
+    let sent = doors::run(&mut callers, timing).await;
     turns.end()?;
+    let request_count = sent?;
     let profiles = nodes::take_profiles(clusters)?;
 
-    for (nodes, target) in clusters.iter().zip(targets) {
-        ensure!(nodes.target().await? == target, "the leader has changed, so the machine is too busy");
-    }
     if let Some(kept) = kept {
         fs::create_dir_all(kept)?;
         for (node, profile) in profiles[0].iter().enumerate() {

@@ -6,6 +6,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
+use futures_util::future::try_join_all;
 use kv_bench::connection::Connection;
 use kv_bench::launcher::Launcher;
 use kv_bench::processes;
@@ -86,7 +87,7 @@ impl Nodes {
     }
 
     /// Returns the node that should receive the requests now.
-    pub async fn target(&self) -> Result<Addresses> {
+    async fn target(&self) -> Result<Addresses> {
         for (position, node) in self.nodes.iter().enumerate() {
             let connection = Connection::open(&node.http).await?;
             if self.receiver == Receiver::Floor || connection.is_leader().await? {
@@ -95,6 +96,19 @@ impl Nodes {
             }
         }
         bail!("no node leads")
+    }
+
+    /// Waits for a leader, and returns the highest term among the nodes. Each election raises it.
+    async fn term(&self) -> Result<u64> {
+        self.wait_for_target().await?;
+        let mut term = 0;
+        if self.receiver != Receiver::Floor {
+            for node in &self.nodes {
+                let status = Connection::open(&node.http).await?.status().await?;
+                term = term.max(status.raft_term);
+            }
+        }
+        Ok(term)
     }
 
     pub fn process_ids(&self) -> impl Iterator<Item = u32> {
@@ -121,6 +135,11 @@ impl Nodes {
         }
         Ok(sum)
     }
+}
+
+/// Returns the term of each cluster, once it has a leader.
+pub async fn terms(clusters: &[Nodes]) -> Result<Vec<u64>> {
+    try_join_all(clusters.iter().map(Nodes::term)).await
 }
 
 /// Returns, for each cluster, the files with each node's work since the last call.
