@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use kv_client::api::{Consistency, Expect, KeyRange, RangeRequest, Resolved, Txn};
 use kv_client::{Client, Outcome, Reason, Token};
 use parking_lot::{Mutex, MutexGuard};
@@ -23,6 +24,9 @@ use crate::checker::staleness::StaleRead;
 use crate::checker::watching::{self, Watched};
 use crate::history::{Action, Completion, History, Nemesis, Operation};
 use crate::plan::{Fault, FaultKind};
+
+/// Number of outcomes that are resolved at once. Each takes a commit, so one by one, a slow cluster would miss the deadline.
+const RESOLVE_BATCH_SIZE: usize = 32;
 
 /// Shared state of the clients of one run.
 #[derive(Clone)]
@@ -386,34 +390,38 @@ impl Recorder {
         deadline: Instant,
     ) -> (usize, usize) {
         let waiting = std::mem::take(&mut *lock(&self.shared.unknown));
-        let mut count = 0;
-        let mut open = 0;
-        for (index, token) in waiting {
-            let Some(client) = client_for(&token) else { continue };
-            count += 1;
+        let waiting: Vec<_> = waiting
+            .into_iter()
+            .filter_map(|(index, token)| Some((client_for(&token)?, index, token)))
+            .collect();
+        let mut open = waiting.len();
+        for batch in waiting.chunks(RESOLVE_BATCH_SIZE) {
             if self.clock.now() >= deadline {
-                open += 1;
-                continue;
+                break;
             }
-            let is_shared = lock(&self.shared.observed).shared_sessions.contains(&token.session);
-            let reply = match client.resolve(&token).await {
-                Ok(Resolved::Settled(reply)) => reply,
-                // The other copy has moved the floor, or closed the session.
-                Ok(Resolved::Unknowable(_)) if is_shared => continue,
-                Ok(Resolved::Unknowable(_)) | Err(_) => {
-                    open += 1;
-                    continue;
-                }
-            };
-            let ret = self.now();
-            let mut history = lock(&self.shared.history);
-            let operation = &mut history.operations[index];
-            let (settled, rev) = settle(&reply.into());
-            operation.action = KeyWrite::of(&operation.action).answered(settled);
-            operation.rev = rev;
-            operation.ret = ret;
+            let resolves = batch.iter().map(|(client, index, token)| self.resolve_one(client, *index, token));
+            open -= join_all(resolves).await.into_iter().filter(|is_done| *is_done).count();
         }
-        (count, open)
+        (waiting.len(), open)
+    }
+
+    /// Resolves the operation at `index` of the history. Returns false if its outcome stays unknown without a good reason.
+    async fn resolve_one(&self, client: &Client, index: usize, token: &Token) -> bool {
+        let is_shared = lock(&self.shared.observed).shared_sessions.contains(&token.session);
+        let reply = match client.resolve(token).await {
+            Ok(Resolved::Settled(reply)) => reply,
+            // The other copy has moved the floor, or closed the session.
+            Ok(Resolved::Unknowable(_)) if is_shared => return true,
+            Ok(Resolved::Unknowable(_)) | Err(_) => return false,
+        };
+        let ret = self.now();
+        let mut history = lock(&self.shared.history);
+        let operation = &mut history.operations[index];
+        let (settled, rev) = settle(&reply.into());
+        operation.action = KeyWrite::of(&operation.action).answered(settled);
+        operation.rev = rev;
+        operation.ret = ret;
+        true
     }
 }
 

@@ -14,3 +14,4 @@ mod simulated_register;
 mod source;
 #[path = "../support/mod.rs"]
 mod support;
+mod unknown_outcomes;
