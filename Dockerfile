@@ -38,7 +38,7 @@ RUN .ci/skeleton /skeleton
 FROM rust:1.95-bookworm AS build
 LABEL stage=kv-build
 WORKDIR /src
-# The Cargo profile: `lto` for production. docker-compose.yml chooses `quick`, which builds sooner and runs slower.
+# The Cargo profile. docker-compose.yml chooses `quick`, which builds sooner. It runs slower, unless the stored profile fits (x86-64).
 ARG KV_BUILD_PROFILE=lto
 # The skeleton changes only with the manifests, so this layer keeps the dependencies.
 COPY --from=sources /skeleton .

@@ -60,7 +60,7 @@ services:
       context: .
       target: "${KV_BUILD_TARGET:-runtime}"
       args:
-        # Lightly optimized, to start soon. For production, set KV_BUILD_PROFILE=lto.
+        # Builds soon. For production on arm64, set KV_BUILD_PROFILE=lto.
         KV_BUILD_PROFILE: "${KV_BUILD_PROFILE:-quick}"
     environment:
       <<: *settings
