@@ -1,6 +1,7 @@
 """The commands and files of docs/guides/compose.md."""
 
 import copy
+from zipfile import ZipFile
 
 import pytest
 from lab.guide import blocks
@@ -84,6 +85,9 @@ def test_backup_and_restore(rig: Rig, compose: Compose) -> None:
     compose.wait()
     assert compose.cli("get", "a") == "1"
 
+    # Unpacking needs a temporary file, and the image has no /tmp.
+    with ZipFile(backup, "w") as archive:
+        archive.writestr("backup", whole)
     compose.run("down", "--volumes")
     follow(compose, "Restore")
     compose.wait()
