@@ -58,6 +58,8 @@ USER 65532:65532
 ENTRYPOINT ["/kv-server"]
 
 FROM build AS build-tests
+# The classic builder does not pass an argument on to the next stage.
+ARG KV_BUILD_PROFILE=lto
 RUN KV_BUILD_TESTS=true .ci/static
 
 FROM scratch AS runtime-tests
