@@ -22,7 +22,7 @@ COPY LICENSE-MIT target/docker/bi[n] target/docker/etc[d] /
 ENV PATH=/usr/local/bin:/
 CMD ["etcd"]
 
-FROM rust:1.95-bookworm AS sources
+FROM rust:1.100-bookworm AS sources
 LABEL stage=kv-build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock LICENSE-MIT ./
@@ -35,7 +35,7 @@ COPY kv-server kv-server
 COPY jepsen-tests jepsen-tests
 RUN .ci/skeleton /skeleton
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 LABEL stage=kv-build
 WORKDIR /src
 # The Cargo profile. docker-compose.yml chooses `quick`, which builds sooner. It runs slower, unless the stored profile fits (x86-64).

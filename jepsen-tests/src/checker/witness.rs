@@ -296,8 +296,8 @@ impl<'a> Replay<'a> {
     /// key at that point, and leaves `state` as it was before the group.
     fn replay_group(&self, start: usize, end: usize, state: &mut State) -> Result<(), (usize, State)> {
         let mut after = state.clone();
-        for index in start..end {
-            match Register.step(&after, &self.placed[index].operation.action) {
+        for (index, placed) in (start..).zip(&self.placed[start..end]) {
+            match Register.step(&after, &placed.operation.action) {
                 Some(next) => after = next,
                 None => return Err((index, after)),
             }

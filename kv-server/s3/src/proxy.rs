@@ -66,7 +66,7 @@ impl Proxies {
             http: Setting::read(environment, ["http_proxy", "HTTP_PROXY"]),
             https: Setting::read(environment, ["https_proxy", "HTTPS_PROXY"]),
             scope: exceptions
-                .map(|list| Matcher::builder().all(PLACEHOLDER).no(list.replace("*.", ".")).build()),
+                .map(|list| Matcher::builder().all(PLACEHOLDER).no(list.replace("*.", ".")).build_lossy()),
         }
     }
 
@@ -134,7 +134,7 @@ impl Proxy {
 }
 
 fn parse(url: &str) -> Option<Intercept> {
-    let matcher = Matcher::builder().all(url.trim_end_matches('/')).build();
+    let matcher = Matcher::builder().all(url.trim_end_matches('/')).build_lossy();
     let address = matcher.intercept(&Uri::from_static(PLACEHOLDER))?;
     let is_http = matches!(address.uri().scheme_str(), Some("http" | "https"));
     // With a bare '/', '#' or '@' in the password, a part of the login would be taken for the host.

@@ -529,7 +529,7 @@ fn writes_until_it_is_killed() {
     let Some(folder) = std::env::var_os(FOLDER_OF_CHILD) else { return };
     let store = real::open(folder.as_ref()).unwrap().store;
     let from = store.range("second", &[], None, usize::MAX).unwrap().len() as u64;
-    for number in from.. {
+    for number in from..u64::MAX {
         for tree in ["first", "second"] {
             store.insert(tree, &number.to_be_bytes(), &[number as u8; 3_000]).unwrap();
         }

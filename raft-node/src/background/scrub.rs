@@ -94,7 +94,7 @@ async fn make_pass(lifecycle: &Lifecycle) -> io::Result<Pass> {
         repair(&lifecycle.host, scanned.suspects).await?;
         next = scanned.next;
     }
-    let mut next = Some(Bytes::new()).filter(|_| !plant::COLD_DATA_UNREAD.is_planted());
+    let mut next = (!plant::COLD_DATA_UNREAD.is_planted()).then(Bytes::new);
     while let Some(from) = next {
         let scanned = step(lifecycle, move |rows, _| rows.scan(&from)).await?;
         repair(&lifecycle.host, scanned.suspects).await?;

@@ -264,7 +264,7 @@ impl Sessions {
             found.rehash(session);
             self.hash = self.hash.wrapping_sub(before).wrapping_add(found.hash);
 
-            let mut passed = SmallVec::<[_; 2]>::new();
+            let mut passed = SmallVec::<_, 2>::new();
             while let Some(oldest) = found.records.first_entry().filter(|oldest| *oldest.key() < floor) {
                 passed.push(oldest.remove_entry());
             }

@@ -7,8 +7,8 @@ use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::ext::IdentExt;
 use syn::{
-    Attribute, Error, FnArg, GenericArgument, Item, ItemTrait, Pat, PatType, PathArguments, Receiver, Result,
-    ReturnType, Signature, TraitItem, TraitItemFn, Type,
+    Attribute, Error, FnArg, GenericArgument, Item, ItemTrait, Pat, PatType, PathArguments, Receiver,
+    ReceiverKind, Result, ReturnType, Safety, Signature, TraitItem, TraitItemFn, Type,
 };
 
 use crate::options::{Exclusive, MethodOptions, ServiceOptions};
@@ -190,7 +190,7 @@ fn check_head(signature: &Signature, faults: &mut Faults) {
     if let Some(token) = &signature.constness {
         faults.at(token, "a service method cannot be const");
     }
-    if let Some(token) = &signature.unsafety {
+    if let Safety::Unsafe(token) = &signature.safety {
         faults.at(token, "a service method is safe: its caller is another process");
     }
     if let Some(token) = &signature.abi {
@@ -246,9 +246,7 @@ fn borrows(kind: TokenStream) -> bool {
 
 /// Returns whether the receiver is `&self`.
 fn is_shared(receiver: &Receiver) -> bool {
-    matches!(&receiver.reference, Some((_, None)))
-        && receiver.mutability.is_none()
-        && receiver.colon_token.is_none()
+    matches!(receiver.kind, ReceiverKind::Reference(_, None, None))
 }
 
 /// Returns whether `kind` is a path that ends in `name`.

@@ -150,7 +150,7 @@ impl Space {
     fn take(&self, size: usize) -> Option<Reservation> {
         let max = self.body_max.saturating_mul(INFLATED_MAX_FACTOR);
         let fits = |in_use: usize| in_use.checked_add(size).filter(|sum| *sum <= max);
-        self.in_use.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
+        self.in_use.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).ok()?;
         Some(Reservation { size, in_use: Arc::clone(&self.in_use) })
     }
 }

@@ -28,7 +28,7 @@ fn the_excerpts_of_the_tour_match_their_files() {
 
     let parts: Vec<&str> = tour.split("```").collect();
     let mut count = 0;
-    for pair in parts.chunks_exact(2) {
+    for pair in parts.as_chunks::<2>().0 {
         let (language, block) = pair[1].split_once('\n').unwrap();
         let Some(prose) = pair[0].strip_suffix(")):\n\n") else {
             assert_ne!(language, "rust", "this code names no file:\n{block}");

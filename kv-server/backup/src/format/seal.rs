@@ -53,7 +53,8 @@ impl Keys {
     pub(crate) fn seal(&self, name: &str, salt: &[u8; SALT_SIZE], content: &[u8]) -> Bytes {
         let mut body = vec![0; 4 + lz4_flex::block::get_maximum_output_size(content.len())];
         body[..4].copy_from_slice(&(content.len() as u32).to_le_bytes());
-        let size = lz4_flex::compress_into(content, &mut body[4..]).expect("the buffer has the maximum size");
+        let size =
+            lz4_flex::block::compress_into(content, &mut body[4..]).expect("the buffer has the maximum size");
         body.truncate(4 + size);
         let sealed =
             self.0.newest().of_object(salt).seal_in_place_append_tag(nonce(), Aad::from(name), &mut body);
@@ -81,7 +82,7 @@ impl Keys {
         }
         let (size, block) = opened.map_err(|_| damaged())?.split_first_chunk().ok_or_else(damaged)?;
         let mut content = vec![0; (u32::from_le_bytes(*size) as usize).min(OBJECT_SIZE_MAX)];
-        match lz4_flex::decompress_into(block, &mut content) {
+        match lz4_flex::block::decompress_into(block, &mut content) {
             Ok(size) if size == content.len() => Ok(content.into()),
             _ => Err(damaged()),
         }

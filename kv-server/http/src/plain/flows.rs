@@ -101,7 +101,7 @@ pub(super) async fn serve(
             parameters.finish()?;
             Ok(match find(&flows, &id(name)).await {
                 Ok((flow, steps)) => object(StatusCode::OK, &flow, &steps),
-                Err(missing) => missing,
+                Err(missing) => *missing,
             })
         }
         Target::Result(name) => result(gateway, &flows, &id(name), parameters).await,
@@ -290,7 +290,7 @@ async fn result(
     parameters.finish()?;
     let mut flow = match find(flows, id).await {
         Ok((flow, _)) => flow,
-        Err(missing) => return Ok(missing),
+        Err(missing) => return Ok(*missing),
     };
     if let (None, Some(wait)) = (flow.info.ended_ms, wait)
         && let Ok(ended) = gateway.runtime.timeout(wait, flows.ended(id)).await
@@ -356,9 +356,9 @@ async fn cancel(gateway: &Gateway, flows: &Flows, id: &str, reason: &str) -> Htt
 }
 
 /// Returns a flow with its steps, or the answer if there is none.
-async fn find(flows: &Flows, id: &str) -> Result<(FoundFlow, Vec<StepInfo>), HttpReply> {
+async fn find(flows: &Flows, id: &str) -> Result<(FoundFlow, Vec<StepInfo>), Box<HttpReply>> {
     let found = flows.inspect(id).await.map_err(|refusal| refused(&refusal))?;
-    found.ok_or_else(|| missing(id))
+    found.ok_or_else(|| missing(id).into())
 }
 
 fn missing(id: &str) -> HttpReply {

@@ -379,7 +379,7 @@ impl Upload {
             grpc.add_received(size);
         }
         // Fails if it is 0, which it is while no body is paused.
-        let _ = self.link.unread_frames.fetch_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
+        let _ = self.link.unread_frames.try_update(Relaxed, Relaxed, |frames| frames.checked_sub(1));
     }
 
     fn append(&mut self, part: &[u8]) -> Result<(), Full> {

@@ -207,7 +207,8 @@ pub(crate) fn is_whole(rows: &dyn VersionsRead) -> bool {
 /// # Errors
 /// As [`Relations::read`].
 pub(crate) fn whole_copy(rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
-    Ok(Some(Relations::read(rows)?.copy_count).filter(|_| is_whole(rows)))
+    let relations = Relations::read(rows)?;
+    Ok(is_whole(rows).then_some(relations.copy_count))
 }
 
 /// Returns the source that the cluster follows.

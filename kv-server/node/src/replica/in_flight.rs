@@ -85,7 +85,7 @@ impl InFlight {
 
     fn charge_beside(self: &Arc<Self>, others_max: u64, amount: u64, included: Included) -> Option<Charge> {
         let add = |admitted: u64| (admitted - included.0 <= others_max).then_some(admitted + amount);
-        self.admitted.fetch_update(SeqCst, SeqCst, add).ok()?;
+        self.admitted.try_update(SeqCst, SeqCst, add).ok()?;
         Some(Charge { in_flight: Arc::clone(self), amount, is_unknown: false })
     }
 

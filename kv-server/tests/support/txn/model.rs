@@ -170,7 +170,8 @@ impl Generator {
         match self.below(12) {
             0..=4 if !self.put.contains(&key) => {
                 self.put.push(key.clone());
-                let value = Some(self.value()).filter(|_| self.below(12) > 0);
+                let value = self.value();
+                let value = (self.below(12) > 0).then_some(value);
                 let lease = match self.below(40) {
                     0 => Some(7),
                     1..4 => None,

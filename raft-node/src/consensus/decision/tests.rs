@@ -107,7 +107,7 @@ fn decision_with(own: &Report, reports: &[Report], change: impl FnOnce(&mut Fact
     let listen_time = Duration::from_secs(1);
     let mut facts = Facts {
         own: own.clone(),
-        transit: Some(&restored).filter(|_| own.info.is_restoring),
+        transit: own.info.is_restoring.then_some(&restored),
         rival: None,
         successor: None,
         is_premature: false,

@@ -62,7 +62,7 @@ impl StoredRows {
                 };
                 placeholder = Some(row.encode(key, Origin::default(), &Bytes::new()).0);
             }
-            self.tree().write(&[(Key::from_slice(key), placeholder)], head.level())?;
+            self.tree().write(&[(Key::from(&key[..]), placeholder)], head.level())?;
             lost.push(LostVersion { key: key.slice_ref(name), revision, may_be_removal });
         }
 

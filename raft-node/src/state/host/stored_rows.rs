@@ -289,7 +289,7 @@ impl StoredRows {
 
     pub(super) fn write(&self, items: &Items) -> io::Result<()> {
         let items: Vec<_> =
-            items.iter().map(|(key, item)| (Key::from_slice(key), Some(item.clone()))).collect();
+            items.iter().map(|(key, item)| (Key::from(&key[..]), Some(item.clone()))).collect();
         self.tree().write(&items, self.head()?.level())
     }
 

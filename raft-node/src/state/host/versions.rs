@@ -80,7 +80,7 @@ pub(super) struct Forgotten {
     pub(super) revision: u64,
     pub(super) key: RowKey,
     /// Versions that are no longer kept, ascending: the one that it replaced, and its own if it is a removal.
-    pub(super) versions: SmallVec<[Kept; 2]>,
+    pub(super) versions: SmallVec<Kept, 2>,
 }
 
 impl Versions {
@@ -131,7 +131,7 @@ impl Versions {
         let mut rows =
             self.rows.range::<[u8], _>(bounds).merge_by(removed.into_iter().flatten(), |a, b| a.0 < b.0);
         loop {
-            let batch: SmallVec<[_; ROWS_FETCHED]> = rows.by_ref().take(ROWS_FETCHED).collect();
+            let batch: SmallVec<_, ROWS_FETCHED> = rows.by_ref().take(ROWS_FETCHED).collect();
             // The records are spread over the memory. Without work in between, the processor fetches many at
             // once.
             black_box(batch.iter().fold(0, |sum, (_, chain)| sum ^ chain.newest().0.first().unwrap_or(&0)));
@@ -350,7 +350,7 @@ impl Versions {
         self.values_size -= chain.value_size();
         self.current_size -= content_size(&key, &kept.version);
         self.totals.subtract(&key, &kept.version);
-        Some(Forgotten { revision: kept.version.revision, key, versions: SmallVec::from_slice(&[kept]) })
+        Some(Forgotten { revision: kept.version.revision, key, versions: SmallVec::from([kept]) })
     }
 
     /// Removes the oldest change from the history, if it has this revision.
@@ -358,7 +358,7 @@ impl Versions {
         self.changes.front().filter(|change| change.revision == revision)?;
         let ChangedRow { key, .. } = self.changes.pop_front()?;
         let chain = self.rows.get_mut(&key).or_else(|| self.removed.get_mut(&key));
-        let mut versions: SmallVec<[Kept; 2]> =
+        let mut versions: SmallVec<Kept, 2> =
             chain.into_iter().flat_map(|chain| chain.forget(revision)).collect();
         self.older_count -= versions.len();
         if let Some(newest) = self.removed.get(&key).map(|chain| chain.newest().parts().0)

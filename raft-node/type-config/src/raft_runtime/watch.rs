@@ -47,7 +47,7 @@ struct Shared<T> {
 #[derive(Default)]
 struct Waiting {
     /// Sorted by the numbers of their tickets. Most channels have one or two, which come and go with each message.
-    wakers: SmallVec<[(u64, Waker); 2]>,
+    wakers: SmallVec<(u64, Waker), 2>,
     next: u64,
 }
 

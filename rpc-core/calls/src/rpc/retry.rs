@@ -170,13 +170,13 @@ impl Budget {
             *filled = Some(now);
         }
         self.tokens
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |tokens| tokens.checked_sub(TOKEN))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |tokens| tokens.checked_sub(TOKEN))
             .is_ok()
     }
 
     fn add(&self, tokens: u64) {
         let sum = |now: u64| Some(now.saturating_add(tokens).min(self.max));
-        let _ = self.tokens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, sum);
+        let _ = self.tokens.try_update(Ordering::Relaxed, Ordering::Relaxed, sum);
     }
 }
 

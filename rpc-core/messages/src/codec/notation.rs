@@ -175,7 +175,7 @@ impl<'a> Reader<'a> {
             .filter(|nibbles| nibbles.len() % 2 == 0)
             .ok_or_else(|| self.error("pairs of hexadecimal digits"))?;
         self.at += digits.len() + 1;
-        Ok(nibbles.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+        Ok(nibbles.as_chunks().0.iter().map(|[high, low]| high << 4 | low).collect())
     }
 
     /// Parses the text up to and including `quote`.

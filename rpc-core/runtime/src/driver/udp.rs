@@ -84,13 +84,14 @@ impl UdpSocket {
         let mut buffers = self.buffers.lock();
         let mut metas = [RecvMeta::default(); BATCH_COUNT];
         let count = {
-            let mut chunks = buffers.chunks_exact_mut(BUFFER_SIZE);
+            let (chunks, _) = buffers.as_chunks_mut::<BUFFER_SIZE>();
+            let mut chunks = chunks.iter_mut().map(|chunk| chunk.as_mut_slice());
             let mut slices: [IoSliceMut<'_>; BATCH_COUNT] =
                 std::array::from_fn(|_| IoSliceMut::new(chunks.next().unwrap_or_default()));
             self.state.recv(UdpSockRef::from(self.socket.get_ref()), &mut slices, &mut metas)?
         };
         let before = datagrams.len();
-        for (meta, chunk) in metas.iter().zip(buffers.chunks_exact(BUFFER_SIZE)).take(count) {
+        for (meta, chunk) in metas.iter().zip(buffers.as_chunks::<BUFFER_SIZE>().0).take(count) {
             let batch = &chunk[..meta.len.min(BUFFER_SIZE)];
             // Each datagram gets separate memory. It can be decrypted in place, and stored parts of it do not
             // keep the others in memory.

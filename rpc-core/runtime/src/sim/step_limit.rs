@@ -43,10 +43,10 @@ fn limit_of(package: &str, limits: &str) -> Option<u64> {
     limits.find(|(prefix, _)| package.starts_with(prefix))?.1.parse().ok()
 }
 
-/// Returns whether `program` is a test binary other than a `slow` target. Cargo runs tests from `deps`, under
+/// Returns whether `program` is a test binary other than a `slow` target. Cargo runs tests from `out`, under
 /// the name of their target and a hash, and all other programs from elsewhere.
 fn is_default_test(program: &Path) -> bool {
-    let is_test = program.parent().is_some_and(|directory| directory.ends_with("deps"));
+    let is_test = program.parent().is_some_and(|directory| directory.ends_with("out"));
     is_test && program.file_name().is_some_and(|name| !name.as_encoded_bytes().starts_with(b"slow-"))
 }
 
@@ -66,9 +66,9 @@ mod tests {
 
     #[test]
     fn only_the_default_tests_are_limited() {
-        assert!(is_default_test(Path::new("target/debug/deps/it-0123")));
-        assert!(is_default_test(Path::new("target/debug/deps/raft_node-0123")));
-        assert!(!is_default_test(Path::new("target/debug/deps/slow-0123")));
+        assert!(is_default_test(Path::new("target/debug/build/kv-server/0123/out/it-0123")));
+        assert!(is_default_test(Path::new("target/debug/build/raft-node/0123/out/raft_node-0123")));
+        assert!(!is_default_test(Path::new("target/debug/build/kv-server/0123/out/slow-0123")));
         assert!(!is_default_test(Path::new("target/debug/jepsen-tests")));
         assert!(!is_default_test(Path::new("target/debug/examples/counter")));
     }

@@ -494,8 +494,8 @@ fn ephemeral(endpoint: &mut Endpoint) -> [u8; 32] {
 
 fn random_key(endpoint: &mut Endpoint) -> [u8; 32] {
     let mut key = [0; 32];
-    for part in key.chunks_exact_mut(8) {
-        part.copy_from_slice(&(endpoint.random)().to_be_bytes());
+    for part in key.as_chunks_mut().0 {
+        *part = (endpoint.random)().to_be_bytes();
     }
     key
 }

@@ -213,9 +213,9 @@ fn from_hex(text: &str) -> Result<[u8; 32], KeyError> {
         return Err(KeyError::Digits);
     }
     let mut bytes = [0; 32];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, &[high, low]) in bytes.iter_mut().zip(digits.as_chunks().0) {
         let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(KeyError::Digits);
-        *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
+        *byte = (digit(high)? * 16 + digit(low)?) as u8;
     }
     Ok(bytes)
 }

@@ -51,7 +51,7 @@ fn text(
                 Ok((page_text(&mut scan, header.filter(|_| is_first), is_last)?, is_last))
             };
             Some(match page.await {
-                Ok((text, is_last)) => (Ok(text), (Some(scan).filter(|_| !is_last), false)),
+                Ok((text, is_last)) => (Ok(text), ((!is_last).then_some(scan), false)),
                 Err(error) => (Err(error), (None, false)),
             })
         }
@@ -100,7 +100,7 @@ async fn message(
         size += page.encoded_len();
         if unread.is_none() {
             begin.put_slice(&page.encode_to_vec());
-            unread = Some(&scan).filter(|_| begin.len() > COLLECTED_SIZE_MAX).cloned();
+            unread = (begin.len() > COLLECTED_SIZE_MAX).then(|| scan.clone());
         }
         if is_last {
             break;

@@ -283,7 +283,7 @@ impl Store for Memory {
             phase: state.phase.to_owned(),
             ready: state.ready,
             role: Role::Leader,
-            leader: Some(leader).filter(|_| state.ready),
+            leader: state.ready.then_some(leader),
             term: 3,
             last_log: Some(20),
             committed: Some(20),

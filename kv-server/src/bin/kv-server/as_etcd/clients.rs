@@ -158,7 +158,7 @@ impl Listeners {
                 self.tcp.iter().any(|other| other.ip.is_ipv6() && other.url.port == listener.url.port);
             if has_ipv6 { listener.into() } else { (&listener.clone().for_both_versions()).into() }
         };
-        Some(self.tcp.iter().map(url).collect()).filter(|_| !self.tcp.is_empty())
+        (!self.tcp.is_empty()).then(|| self.tcp.iter().map(url).collect())
     }
 
     fn unix_addresses(&self, plain: Access, tls: Access) -> Vec<UnixAddress> {

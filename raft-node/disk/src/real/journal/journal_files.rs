@@ -64,7 +64,7 @@ pub(crate) struct Extent {
 }
 
 /// Places whose bytes together are a value.
-pub(crate) type Extents = SmallVec<[Extent; 2]>;
+pub(crate) type Extents = SmallVec<Extent, 2>;
 
 /// Contents of a journal file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

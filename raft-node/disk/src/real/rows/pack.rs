@@ -138,7 +138,8 @@ impl<'a> Encoded<'a> {
             offset: place.get_u32(),
             length: place.get_u32(),
         };
-        Stored::InJournal(self.value.chunks_exact(EXTENT_SIZE).map(extent).collect())
+        let (places, _) = self.value.as_chunks::<EXTENT_SIZE>();
+        Stored::InJournal(places.iter().map(|place| extent(place)).collect())
     }
 }
 

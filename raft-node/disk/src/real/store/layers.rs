@@ -11,7 +11,7 @@ use std::ops::Bound;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use self::in_log::LogItem;
 use super::group::Group;
@@ -86,7 +86,7 @@ impl Layers {
     ) -> io::Result<Vec<(Bytes, Bytes)>> {
         self.database.engine.check()?;
         let mut items = Vec::new();
-        let mut next = Some(Bytes::copy_from_slice(from)).filter(|_| to.is_none_or(|to| from < to));
+        let mut next = to.is_none_or(|to| from < to).then(|| Bytes::copy_from_slice(from));
         let mut copied_count = limit.max(COPIED_COUNT_MIN);
         // A further step follows only if some of the copied changes were removals.
         while let Some(from) = next.filter(|_| items.len() < limit) {
@@ -196,13 +196,13 @@ impl Unsaved {
     }
 
     /// Returns the items of the log that may contain the bytes of `source`, as far as they are in memory.
-    fn log_items(&self, source: &LogSource) -> SmallVec<[LogItem<'_>; 3]> {
+    fn log_items(&self, source: &LogSource) -> SmallVec<LogItem<'_>, 3> {
         let whole = self.log_item(LOG_TREE, &source.index.to_be_bytes());
         // The item of an entry in pieces is shorter than any tail.
         if let Some(whole) =
             whole.filter(|whole| source.piece.is_none() && whole.bytes.len() >= source.tail.len())
         {
-            return smallvec![whole];
+            return SmallVec::from([whole]);
         }
         let Some(piece) = self.piece_with(source).or(source.piece) else { return SmallVec::new() };
         // Rows are cut at other places than entries, by up to a piece.

@@ -76,12 +76,12 @@ const ORIGIN_AT: usize = 1 + 1 + 4;
 const PIECES_HEAD_SIZE: usize = 4 + 16;
 
 /// Key in the tree. Most need no allocation.
-pub(crate) type Key = SmallVec<[u8; 128]>;
+pub(crate) type Key = SmallVec<u8, 128>;
 
 /// Returns the key of a class that consists of these parts.
 pub(crate) fn key_of(class: u8, parts: &[&[u8]]) -> Key {
-    let mut key = Key::from_slice(&[class]);
-    parts.iter().for_each(|part| key.extend_from_slice(part));
+    let mut key = Key::from([class]);
+    parts.iter().for_each(|part| key.extend_from_slice_copy(part));
     key
 }
 

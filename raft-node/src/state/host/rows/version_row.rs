@@ -51,20 +51,20 @@ impl VersionRow {
         let Version { created, number, tag, size, .. } = self.version;
         let (kind, inline) =
             if self.is_apart() { (KIND_APART, Bytes::new()) } else { (KIND_INLINE, value.clone()) };
-        let mut head = SmallVec::<[u8; 128]>::new();
+        let mut head = SmallVec::<u8, 128>::new();
         head.push(if self.writer.is_empty() { kind } else { kind + KINDS_WITH_WRITER });
         for number in [created, number, tag, self.clock_ms, self.wall_ms] {
-            head.extend_from_slice(&number.to_be_bytes());
+            head.extend_from_slice_copy(&number.to_be_bytes());
         }
-        head.extend_from_slice(&size.to_be_bytes());
+        head.extend_from_slice_copy(&size.to_be_bytes());
         if !self.writer.is_empty() {
             head.push(self.writer.len() as u8);
-            head.extend_from_slice(&self.writer);
+            head.extend_from_slice_copy(&self.writer);
         }
         if let Some(Bulk { first, tag }) = &self.bulk {
             head[0] |= BULK_BIT;
-            head.extend_from_slice(&tag.unwrap_or(0).to_be_bytes());
-            head.extend_from_slice(first);
+            head.extend_from_slice_copy(&tag.unwrap_or(0).to_be_bytes());
+            head.extend_from_slice_copy(first);
         }
         Row::inline(key, origin, &head, inline)
     }
@@ -152,10 +152,7 @@ mod tests {
                 row.encode(&key, Origin { index: 1, n: 0 }, &value).value(&key, |_| Ok(None)).unwrap();
             let inline = if row.is_apart() { 0 } else { value.len() };
             assert_eq!(encoded.len(), VERSION_HEADER_SIZE + header + inline);
-            assert_eq!(
-                VersionRow::decode(&key, &encoded).unwrap(),
-                (row, Some(value).filter(|_| inline > 0))
-            );
+            assert_eq!(VersionRow::decode(&key, &encoded).unwrap(), (row, (inline > 0).then_some(value)));
             assert!(VersionRow::decode(&key, &encoded.slice(..VERSION_HEADER_SIZE + header / 2)).is_err());
         }
         // A long writer moves a value into a row of its own that fits without it.

@@ -64,7 +64,7 @@ impl Record {
     /// Creates a record. `value` is empty if it is not kept in memory.
     pub(crate) fn new(Kept { version, hash }: Kept, value: &[u8]) -> Self {
         let Version { revision, created, number, tag, size } = version;
-        let mut head = SmallVec::<[u8; 64]>::from_slice(&hash.to_be_bytes());
+        let mut head = SmallVec::<u8, 64>::from(hash.to_be_bytes());
         for mut number in [revision, revision.wrapping_sub(created), number, tag, size.into()] {
             while number >= 0x80 {
                 head.push(number as u8 | 0x80);

@@ -83,8 +83,7 @@ impl Versions {
         index_size_max: usize,
     ) -> io::Result<Option<Self>> {
         let mut copy = Input { files, offset: 0, crc: 0, block: Bytes::new() };
-        let numbers = copy
-            .item(|remaining| iter::repeat_with(|| remaining.try_get_u64().ok()).while_some().next_array())?;
+        let numbers = copy.item(|remaining| iter::from_fn(|| remaining.try_get_u64().ok()).next_array())?;
         let [
             format,
             size_max,
