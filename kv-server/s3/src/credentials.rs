@@ -212,7 +212,7 @@ fn sections(text: &str) -> BTreeMap<String, Environment> {
 
 fn unquote(value: &str) -> &str {
     for quote in ['"', '\''] {
-        if let Some(inner) = value.strip_prefix(quote).and_then(|rest| rest.strip_suffix(quote)) {
+        if let Some(inner) = value.strip_circumfix(quote, quote) {
             return inner;
         }
     }

@@ -124,7 +124,7 @@ fn body(error: &object_store::Error) -> &str {
 /// Returns the message of an error response as one bounded line without secrets.
 fn message(xml: &str, secrets: &[String]) -> Option<String> {
     let raw = content(xml, "Message").filter(|raw| raw.len() <= MESSAGE_SIZE_MAX)?;
-    let mut text = match raw.strip_prefix("<![CDATA[").and_then(|rest| rest.strip_suffix("]]>")) {
+    let mut text = match raw.strip_circumfix("<![CDATA[", "]]>") {
         Some(literal) => literal.to_owned(),
         None => quick_xml::escape::unescape(raw).map_or_else(|_| raw.to_owned(), String::from),
     };

@@ -92,7 +92,7 @@ fn bases(subtrees: Vec<Vec<AnyRef<'_>>>) -> Result<Names, Refusal> {
 
     // A malformed exclusion would silently exclude nothing.
     let is_range = |range: &Vec<u8>| matches!(range.len(), 8 | 32);
-    let is_base = |base: &String| base.is_empty() || is_domain(base.strip_prefix('.').unwrap_or(base));
+    let is_base = |base: &String| base.is_empty() || is_domain(base.trim_prefix('.'));
     let mut texts = bases.dns.iter().chain(&bases.uris).chain(&bases.emails);
     if !bases.addresses.iter().all(is_range) || !texts.all(is_base) {
         return Err(Refusal::Malformed);

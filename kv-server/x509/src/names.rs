@@ -41,7 +41,7 @@ impl Names {
 
 /// Returns whether a DNS name of a certificate matches a host. A wildcard stands for exactly the first label.
 pub(crate) fn matches_host(pattern: &str, host: &str) -> bool {
-    let relative = host.strip_suffix('.').unwrap_or(host);
+    let relative = host.trim_suffix('.');
     if !relative.is_empty() && pattern.eq_ignore_ascii_case(host) {
         return true;
     }

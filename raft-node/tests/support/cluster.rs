@@ -85,7 +85,7 @@ pub(crate) struct LateNames {
 
 impl KnownAddresses for LateNames {
     fn resolve(&self, address: &str) -> Option<SocketAddr> {
-        let name = address.strip_prefix("node").and_then(|rest| rest.strip_suffix(":7301"));
+        let name = address.strip_circumfix("node", ":7301");
         let Some(number) = name.and_then(|number| number.parse().ok()) else {
             return Literal.resolve(address);
         };

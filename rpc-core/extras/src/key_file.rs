@@ -101,7 +101,7 @@ pub fn read_as<K: FromStr<Err = KeyError>>(path: &Path) -> Result<K, KeyFileErro
     }
     let text = String::from_utf8_lossy(&bytes);
     // Some editors on Windows write a byte-order mark at the start.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
+    let text = text.trim_prefix('\u{feff}');
     text.parse().map_err(|error| KeyFileError::new(path, Problem::NoKey(error)))
 }
 

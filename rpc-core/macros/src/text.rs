@@ -30,7 +30,7 @@ pub(crate) fn docs<'a>(attributes: impl Iterator<Item = &'a Attribute>) -> Strin
         },
         _ => None,
     });
-    let lines: Vec<_> = lines.map(|line| line.strip_prefix(' ').unwrap_or(&line).to_owned()).collect();
+    let lines: Vec<_> = lines.map(|line| line.trim_prefix(' ').to_owned()).collect();
     lines.join("\n").trim().to_owned()
 }
 

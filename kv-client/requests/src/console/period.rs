@@ -9,7 +9,7 @@ pub const FORM: &str = "a number with ms, s, m, h or d, as in 500ms, 1h30m or 7d
 /// A duration that is too long for the result is [`Duration::MAX`], so that callers report their own limit.
 pub fn duration(text: &str) -> Option<Duration> {
     let text = text.trim();
-    let mut rest = text.strip_prefix('+').unwrap_or(text);
+    let mut rest = text.trim_prefix('+');
     if rest.chars().all(is_numeric) {
         return multiple(rest, Duration::from_secs(1));
     }

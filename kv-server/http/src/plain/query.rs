@@ -107,7 +107,7 @@ pub(super) fn conditions(headers: &HeaderMap, key: &Bytes) -> Result<Vec<Conditi
 pub(super) fn is_named(headers: &HeaderMap, name: &HeaderName, revision: u64) -> Option<bool> {
     let is_same = |tag: &str| {
         let tag = tag.trim();
-        let tag = if name == IF_NONE_MATCH { tag.strip_prefix("W/").unwrap_or(tag) } else { tag };
+        let tag = if name == IF_NONE_MATCH { tag.trim_prefix("W/") } else { tag };
         tag == "*" || unquoted(tag).parse::<u64>() == Ok(revision)
     };
     let lists = headers.get_all(name).iter().filter_map(|list| list.to_str().ok());
@@ -116,7 +116,7 @@ pub(super) fn is_named(headers: &HeaderMap, name: &HeaderName, revision: u64) ->
 
 /// Returns a tag without its quotes, which may be missing.
 fn unquoted(tag: &str) -> &str {
-    tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"')).unwrap_or(tag)
+    tag.strip_circumfix('"', '"').unwrap_or(tag)
 }
 
 /// Condition in a header of a write.

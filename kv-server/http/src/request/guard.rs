@@ -201,7 +201,7 @@ impl Guard {
     /// Returns whether no public web page can have this name, or it was configured.
     fn is_known(&self, host: &str) -> bool {
         let name = split(host).0.trim_end_matches('.').to_ascii_lowercase();
-        let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(&name);
+        let address = name.strip_circumfix('[', ']').unwrap_or(&name);
         // A public name has a dot.
         !name.contains('.')
             || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain))
@@ -267,7 +267,7 @@ const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto
 fn is_origin(origin: &str, scheme: &str, host: &str) -> bool {
     // Browsers leave out the port that the scheme implies.
     let port = if scheme.eq_ignore_ascii_case("https") { ":443" } else { ":80" };
-    let host = host.strip_suffix(port).unwrap_or(host);
+    let host = host.trim_suffix(port);
     let found = origin.split_once("://");
     found.is_some_and(|found| found.0.eq_ignore_ascii_case(scheme) && found.1.eq_ignore_ascii_case(host))
 }

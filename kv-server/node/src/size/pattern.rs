@@ -28,7 +28,7 @@ impl Pattern {
 
     /// Returns the number that has this address.
     pub(crate) fn number(&self, address: &str) -> Option<u64> {
-        let digits = address.strip_prefix(&self.before)?.strip_suffix(&self.after)?;
+        let digits = address.strip_circumfix(&self.before, &self.after)?;
         // `01` and `+1` are parts of other addresses.
         digits.parse().ok().filter(|number| self.address(*number) == address)
     }

@@ -200,7 +200,7 @@ fn cells(line: &str, delimiter: u8) -> StringRecord {
 /// Returns a cell without the spaces around it. After a space, the reader has left its quotes in place.
 fn unpadded(cell: &str) -> &str {
     let trimmed = cell.trim();
-    let inner = trimmed.strip_prefix('"').and_then(|inner| inner.strip_suffix('"'));
+    let inner = trimmed.strip_circumfix('"', '"');
     inner.filter(|inner| cell.starts_with(' ') && !inner.contains('"')).unwrap_or(trimmed)
 }
 

@@ -94,7 +94,7 @@ fn split(line: &str) -> (&str, &str) {
     };
     let (key, rest) = line.split_at(line.find(ends_key).unwrap_or(line.len()));
     let rest = rest.trim_start_matches(BLANKS);
-    (key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS))
+    (key, rest.trim_prefix(['=', ':']).trim_start_matches(BLANKS))
 }
 
 fn unescaped(text: &str) -> anyhow::Result<String> {

@@ -134,7 +134,7 @@ impl Writer {
         }
         // These messages have only names that are text.
         let object = serde_json::to_vec(others).unwrap_or_default();
-        let opened = object.strip_suffix(b"}").unwrap_or(&object);
+        let opened = object.trim_suffix(b"}");
         whole.push(opened);
         if !content.fragments.is_empty() {
             let comma = if opened == b"{" { "" } else { "," };

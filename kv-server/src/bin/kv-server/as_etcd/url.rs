@@ -58,7 +58,7 @@ impl Url {
     }
 
     fn ip(&self) -> Option<IpAddr> {
-        match self.host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        match self.host.strip_circumfix('[', ']') {
             Some(host) => host.parse().ok().map(IpAddr::V6),
             None => self.host.parse().ok().map(IpAddr::V4),
         }

@@ -43,12 +43,12 @@ impl FromStr for Host {
     fn from_str(text: &str) -> anyhow::Result<Self> {
         let text = text.trim();
         ensure!(!text.is_empty(), "is empty: put either spaces or commas between the hosts");
-        let bare = text.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')).unwrap_or(text);
+        let bare = text.strip_circumfix('[', ']').unwrap_or(text);
         if let Ok(ip) = bare.parse::<IpAddr>() {
             ensure!(!ip.is_unspecified() && !ip.is_multicast(), "must be the address of one machine");
             return Ok(Self::Ip(ip));
         }
-        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let name = text.trim_suffix('.').to_ascii_lowercase();
         let is_label = |label: &str| {
             (1..=63).contains(&label.len())
                 && !label.starts_with('-')
