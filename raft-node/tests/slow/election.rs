@@ -22,7 +22,7 @@ fn nodes_that_shut_down_one_by_one_under_load_log_no_errors() {
             let (node, deadline) = (cluster.nodes[&number].clone(), cluster.deadline(number, PATIENCE));
             let (reader, clock) = (node.clone(), cluster.observer.clone());
             cluster.observer.spawn("writes", async move {
-                for sequence in 1.. {
+                for sequence in 1..u64::MAX {
                     node.write(session, sequence, sequence, add("x", 1), deadline).await;
                     clock.sleep(Duration::from_millis(1)).await;
                 }

@@ -35,8 +35,7 @@ impl Tuning {
 }
 
 pub async fn serve(address: SocketAddr, tuning: Tuning) -> Result<()> {
-    // Fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    install_provider();
     let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
     let certificate = certified.cert.der().clone();
     let key = PrivateKeyDer::Pkcs8(certified.signing_key.serialize_der().into());
@@ -70,7 +69,7 @@ pub struct Client {
 
 impl Client {
     async fn with(server: SocketAddr, secret: &str, tuning: Tuning) -> Result<Self> {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        install_provider();
         let mut roots = RootCertStore::empty();
         roots.add(secret_bytes(secret)?.into())?;
         let mut config = quinn::ClientConfig::with_root_certificates(Arc::new(roots))?;
@@ -115,4 +114,10 @@ impl Caller for BbrClient {
     async fn close(self) {
         self.0.close().await;
     }
+}
+
+#[expect(deprecated, reason = "rpc-core encrypts with ring too")]
+fn install_provider() {
+    // Fails only if a provider is already installed.
+    let _ = rustls::crypto::ring::default_provider().install_default();
 }

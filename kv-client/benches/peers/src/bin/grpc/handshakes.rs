@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
@@ -44,7 +44,8 @@ impl Handshaker {
     pub fn new(address: &str, certificate: &Certificate) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&certificate.certificate)?)?;
-        let builder = ClientConfig::builder_with_provider(default_provider().into());
+        #[expect(deprecated, reason = "the server uses this provider too")]
+        let builder = ClientConfig::builder_with_provider(ring::default_provider().into());
         let mut config = builder
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
