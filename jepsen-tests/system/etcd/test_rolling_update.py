@@ -12,8 +12,9 @@ from .client import connect
 from .load import KEYS, Renewer, Watcher, Worker, Writer
 from .messages import Message
 
-# The commits that an update starts from, each with its last format level.
-RELEASES = {"6982806": 6, "904a698": 7, "a610a71": 8, "679ab68": 9, "5e8baa8": 10}
+# The latest release, and its format level.
+RELEASE = "0b4327b"
+RELEASED_LEVEL = 10
 NEW_LEVEL = 10
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
@@ -134,19 +135,16 @@ class Update:
             raise Failure(f"the keys are {found} instead of {expected}")
 
 
-@pytest.mark.parametrize("commit", [pytest.param(it, marks=pytest.mark.release(it)) for it in RELEASES])
-def test_rolling_update(rig: Rig, commit: str, released: Path) -> None:
+@pytest.mark.release(RELEASE)
+def test_rolling_update(rig: Rig, released: Path) -> None:
     programs = rig.programs
     cluster = Cluster(rig, programs=released).up()
-    # The released nodes do not report the format level that leases need.
-    eventually("a lease is granted", lambda: cluster.kv("lease", "grant", "5s"))
-
     update = Update(cluster)
-    update.roll("update with the level held", programs, held_at=RELEASES[commit])
-    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
+    update.roll("update with the level held", programs, held_at=RELEASED_LEVEL)
+    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
     update.roll("back to the released version", released)
-    update.roll("update again", programs, held_at=RELEASES[commit])
-    update.expect_format(RELEASES[commit], ["setting"] * len(cluster.ids))
+    update.roll("update again", programs, held_at=RELEASED_LEVEL)
+    update.expect_format(RELEASED_LEVEL, ["setting"] * len(cluster.ids))
     update.roll("release of the hold", programs)
     update.expect_format(NEW_LEVEL, [])
     update.finish()

@@ -92,6 +92,11 @@ async fn the_data_of_release_5e8baa8_is_read() {
     check_release("5e8baa8").await;
 }
 
+#[tokio::test]
+async fn the_data_of_release_0b4327b_is_read() {
+    check_release("0b4327b").await;
+}
+
 async fn check_release(commit: &str) {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
