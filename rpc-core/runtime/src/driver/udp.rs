@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use quinn_udp::{EcnCodepoint, RecvMeta, UdpSockRef, UdpSocketState};
 
 use super::platform::{Registered, bind, without_timestamps};
@@ -24,7 +24,7 @@ const KERNEL_BUFFER_SIZE: usize = 4 * 1024 * 1024;
 #[derive(Debug)]
 pub struct UdpSocket {
     socket: Registered,
-    state: UdpSocketState,
+    state: RwLock<UdpSocketState>,
     local_addr: SocketAddr,
     /// Set if the kernel's socket uses IPv6, even if `local_addr` does not.
     is_ipv6: bool,
@@ -42,14 +42,14 @@ impl UdpSocket {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = bind(address)?;
         socket.set_nonblocking(true)?;
-        let state = UdpSocketState::new(UdpSockRef::from(&socket))?;
-        without_timestamps(&socket);
+        let state = configure(&socket)?;
         // With smaller kernel buffers only more datagrams are lost in bursts, so an error is ignored.
         let _ = state.set_recv_buffer_size(UdpSockRef::from(&socket), KERNEL_BUFFER_SIZE);
         let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), KERNEL_BUFFER_SIZE);
         let local_addr = canonical(socket.local_addr()?);
         let buffers = Mutex::new(vec![0; BATCH_COUNT * BUFFER_SIZE]);
         let socket = Registered::new(socket)?;
+        let state = RwLock::new(state);
         Ok(Self { socket, state, local_addr, is_ipv6: address.is_ipv6(), is_batching: true, buffers })
     }
 
@@ -79,6 +79,20 @@ impl UdpSocket {
         }
     }
 
+    fn send(&self, datagrams: &quinn_udp::Transmit<'_>) -> io::Result<()> {
+        let socket = self.socket.get_ref();
+        let sent = self.state.read().try_send(UdpSockRef::from(socket), datagrams);
+
+        // quinn-udp takes `EINVAL` for a system without GSO and ECN, and turns both off for all destinations, forever. But Linux
+        // also returns it for a single one, as behind a blackhole route. A connection whose batches are lost stops them by itself.
+        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
+            && let Ok(state) = configure(socket)
+        {
+            *self.state.write() = state;
+        }
+        sent
+    }
+
     /// Receives once: appends a batch, which is never empty. Returns whether more datagrams may be waiting.
     fn recv(&self, datagrams: &mut Vec<Datagram>) -> io::Result<bool> {
         let mut buffers = self.buffers.lock();
@@ -88,7 +102,7 @@ impl UdpSocket {
             let mut chunks = chunks.iter_mut().map(|chunk| chunk.as_mut_slice());
             let mut slices: [IoSliceMut<'_>; BATCH_COUNT] =
                 std::array::from_fn(|_| IoSliceMut::new(chunks.next().unwrap_or_default()));
-            self.state.recv(UdpSockRef::from(self.socket.get_ref()), &mut slices, &mut metas)?
+            self.state.read().recv(UdpSockRef::from(self.socket.get_ref()), &mut slices, &mut metas)?
         };
         let before = datagrams.len();
         for (meta, chunk) in metas.iter().zip(buffers.as_chunks::<BUFFER_SIZE>().0).take(count) {
@@ -158,7 +172,7 @@ impl DatagramSocket for UdpSocket {
             src_ip: transmit.source,
         };
         self.socket.poll_send(cx, || {
-            match self.state.try_send(UdpSockRef::from(self.socket.get_ref()), &datagrams) {
+            match self.send(&datagrams) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => Err(error),
                 // These say nothing about the destination. The datagrams are lost, and smaller or single ones follow.
                 Err(error) if quinn_udp::is_msg_size_err(&error) || transmit.segment_size.is_some() => {
@@ -185,8 +199,15 @@ impl DatagramSocket for UdpSocket {
     }
 
     fn segments_max(&self) -> usize {
-        if self.is_batching { self.state.max_gso_segments() } else { 1 }
+        if self.is_batching { self.state.read().max_gso_segments() } else { 1 }
     }
+}
+
+/// Sets the options of a socket, and finds out what the kernel supports.
+fn configure(socket: &std::net::UdpSocket) -> io::Result<UdpSocketState> {
+    let state = UdpSocketState::new(UdpSockRef::from(socket))?;
+    without_timestamps(socket);
+    Ok(state)
 }
 
 const fn sent(ecn: Ecn) -> Option<EcnCodepoint> {
@@ -276,5 +297,30 @@ mod tests {
         let second = IpAddr::from([127, 0, 0, 2]);
         cross(Ipv4Addr::UNSPECIFIED.into(), second).await.unwrap();
         cross_ipv6(Ipv6Addr::UNSPECIFIED, second).await;
+    }
+
+    /// Linux answers a send to port 0 with `EINVAL`, as it does behind a blackhole route.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn an_invalid_destination_ends_neither_batches_nor_marks() {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let segments_max = socket.segments_max();
+        let to = |destination, segment_size| Transmit {
+            destination,
+            source: None,
+            size: 80,
+            segment_size,
+            ecn: Ecn::Ect0,
+        };
+        for segment_size in [None, Some(40)] {
+            let invalid = to((Ipv4Addr::LOCALHOST, 0).into(), segment_size);
+            poll_fn(|cx| socket.poll_send(cx, &invalid, &[7; 80])).await;
+            assert_eq!(socket.segments_max(), segments_max);
+
+            poll_fn(|cx| socket.poll_send(cx, &to(socket.local_addr(), None), &[7; 80])).await;
+            let mut received = Vec::new();
+            poll_fn(|cx| socket.poll_recv(cx, &mut received)).await.unwrap();
+            assert_eq!(received[0].ecn, Ecn::Ect0);
+        }
     }
 }
