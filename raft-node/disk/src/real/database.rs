@@ -135,7 +135,18 @@ impl Database {
     /// rows. sled preserves a prefix of its operations, so after a crash the number is present only if
     /// everything before it is.
     pub(super) fn save(&self, memory: &Memory, number: u64) -> io::Result<Format> {
-        let (usage, packed) = (&mut *self.usage.lock(), self.packed.lock().clone());
+        let packed = self.packed.lock().clone();
+        self.save_packed(memory, number, &packed)
+    }
+
+    /// As [`Database::save`], with the packing of each tree that has one.
+    pub(super) fn save_packed(
+        &self,
+        memory: &Memory,
+        number: u64,
+        packed: &BTreeMap<String, Packing>,
+    ) -> io::Result<Format> {
+        let usage = &mut *self.usage.lock();
         let (before, was) = self.saved()?;
         assert!(before <= number, "group {number} is saved after group {before}");
         let format = packed.values().map(|packing| packing.format).fold(was, Format::max);

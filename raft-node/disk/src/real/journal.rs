@@ -58,14 +58,29 @@ pub(super) struct Journal {
     pub(super) number: u64,
 }
 
-/// Group that may be missing in the database.
+/// Group that may be missing in the database. Its operations stay on the disk, because a damaged database can lack any
+/// number of groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct UnsavedGroup {
     pub(super) number: u64,
     pub(super) begin: Position,
-    /// Encoded operations, which follow its header.
-    pub(super) operations: Bytes,
-    /// Position in them of a byte with a flipped bit, which is not corrected.
+    /// Size in bytes of the encoded operations, which follow its header.
+    length: usize,
+    /// Salt of its file.
+    salt: u64,
+    /// Position in the operations of a byte with a flipped bit, which is not corrected.
     pub(super) damaged_at: Option<usize>,
+}
+
+impl UnsavedGroup {
+    /// Reads and checks its encoded operations.
+    pub(super) fn read(&self, reader: &mut Reader<'_>) -> io::Result<Bytes> {
+        let end = self.begin.offset + (GROUP_HEAD_SIZE + self.length) as u64;
+        match read_group(reader, self.salt, self.begin, end, &(self.number..=self.number))? {
+            Some((found, operations)) if found == *self => Ok(operations),
+            _ => Err(damaged(format!("group {} of the journal differs between two reads", self.number))),
+        }
+    }
 }
 
 impl Journal {
@@ -85,8 +100,8 @@ impl Journal {
     ) -> io::Result<(Self, Vec<UnsavedGroup>)> {
         let found = find_unsaved(&files, saved, synced)?;
         let (active, position) = match found.last() {
-            Some(UnsavedGroup { begin, operations, .. }) => {
-                (files.open(begin.file)?, begin.offset + pages(&files, GROUP_HEAD_SIZE + operations.len()))
+            Some(UnsavedGroup { begin, length, .. }) => {
+                (files.open(begin.file)?, begin.offset + pages(&files, GROUP_HEAD_SIZE + length))
             }
             None => (file_to_begin(&files, is_kept)?, files.page_size),
         };
@@ -102,7 +117,7 @@ impl Journal {
     /// After a process was killed or a sync failed, this group may exist only in the kernel's cache, which
     /// may even consider it written. The earlier groups are durable.
     pub(super) fn renew(&self, newest: &UnsavedGroup) -> io::Result<()> {
-        let (file, mut group) = (&self.active.file, vec![0; GROUP_HEAD_SIZE + newest.operations.len()]);
+        let (file, mut group) = (&self.active.file, vec![0; GROUP_HEAD_SIZE + newest.length]);
         file.read_exact_at(&mut group, newest.begin.offset)?;
         file.write_all_at(&group, newest.begin.offset)?;
         file.sync_all()
@@ -275,9 +290,9 @@ fn scan(files: &JournalFiles, file: u32, numbers: RangeInclusive<u64>) -> io::Re
     let mut begin = file.begin();
     let mut found = Vec::new();
     while begin.offset < size {
-        let group = read_group(&mut reader, file.salt, begin, size, &numbers)?;
+        let group = read_group(&mut reader, file.salt, begin, size, &numbers)?.map(|(group, _)| group);
         let intact = group.as_ref().filter(|group| group.damaged_at.is_none());
-        begin.offset += pages(files, GROUP_HEAD_SIZE + intact.map_or(0, |group| group.operations.len()));
+        begin.offset += pages(files, GROUP_HEAD_SIZE + intact.map_or(0, |group| group.length));
         found.extend(group);
     }
     Ok(found)
@@ -290,20 +305,20 @@ pub(super) fn is_intact(files: &JournalFiles, end: Position) -> io::Result<bool>
     let mut begin = file.begin();
     while begin.offset < end.offset {
         let group = read_group(&mut reader, file.salt, begin, end.offset, &(1..=u64::MAX))?;
-        let Some(group) = group.filter(|group| group.damaged_at.is_none()) else { return Ok(false) };
-        begin.offset += pages(files, GROUP_HEAD_SIZE + group.operations.len());
+        let Some((UnsavedGroup { length, damaged_at: None, .. }, _)) = group else { return Ok(false) };
+        begin.offset += pages(files, GROUP_HEAD_SIZE + length);
     }
     Ok(true)
 }
 
-/// Returns the group at `begin`, if it has one of these numbers and does not reach beyond the offset `end`.
+/// Returns the group at `begin` with its operations, if it has one of these numbers and does not reach beyond the offset `end`.
 fn read_group(
     reader: &mut Reader<'_>,
     salt: u64,
     begin: Position,
     end: u64,
     numbers: &RangeInclusive<u64>,
-) -> io::Result<Option<UnsavedGroup>> {
+) -> io::Result<Option<(UnsavedGroup, Bytes)>> {
     let Some(remaining) = end.checked_sub(begin.offset + GROUP_HEAD_SIZE as u64) else { return Ok(None) };
     let mut head = reader.part(begin.extent(0, GROUP_HEAD_SIZE))?;
     let head_crc = crc32c::crc32c_append(crc32c::crc32c(&salt.to_be_bytes()), &head[4..]);
@@ -315,11 +330,12 @@ fn read_group(
 
     let operations = reader.read(&[begin.extent(GROUP_HEAD_SIZE, length)])?;
     let difference = crc32c::crc32c_append(head_crc, &operations) ^ crc;
-    let group = UnsavedGroup { number, begin, operations, damaged_at: None };
-    if difference == 0 {
-        return Ok(Some(group));
+    let mut group = UnsavedGroup { number, begin, length, salt, damaged_at: None };
+    if difference != 0 {
+        let Some(bit) = FlippedBit::find(length, difference) else { return Ok(None) };
+        group.damaged_at = Some(bit.offset);
     }
-    Ok(FlippedBit::find(length, difference).map(|bit| UnsavedGroup { damaged_at: Some(bit.offset), ..group }))
+    Ok(Some((group, operations)))
 }
 
 /// Returns the size in bytes of the pages that `length` bytes occupy.

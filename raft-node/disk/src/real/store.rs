@@ -4,6 +4,7 @@
 //! sled (`database`). Most values are written only once: their rows in sled point into the journal, whose files stay until no row
 //! refers to them.
 
+mod catch_up;
 mod group;
 mod layers;
 mod readers;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rpc_core::runtime::BoxFuture;
 
-use self::group::{Group, replay};
+use self::group::{Group, load};
 use self::layers::{Layers, Unsaved};
 use self::readers::Readers;
 use self::sync_gate::SyncGate;
@@ -29,9 +30,9 @@ use super::super::{
 };
 use super::database::Database;
 use super::database::engine::Engine;
-use super::journal::journal_files::{JournalFiles, Reader};
+use super::journal::Journal;
+use super::journal::journal_files::JournalFiles;
 use super::journal::mark::Mark;
-use super::journal::{Journal, UnsavedGroup};
 use super::rows::memory::Memory;
 use super::rows::table::{Format, Packing};
 use super::rows::usage::Sizes;
@@ -73,14 +74,15 @@ impl JournaledStore {
     ) -> io::Result<Self> {
         let database = Database::new(engine, JournalFiles::find(Arc::clone(&folder), file_size)?)?;
         let (saved, format) = database.saved()?;
-        let can_refer = format == Format::Values;
         let (journal, groups) = Journal::open(
             Arc::clone(&database.journal),
             saved,
             Mark::peek(&*folder).unwrap_or(0),
-            can_refer,
+            format == Format::Values,
         )?;
         let mark = Mark::open(&*folder, Arc::clone(&scheduler), journal.number)?;
+        let groups = catch_up::save_older_files(&database, &groups)?;
+        let can_refer = database.saved()?.1 == Format::Values;
 
         // Writing continues in the file of the newest group. The groups of earlier files are frozen again.
         let begin = journal.position_after(0);
@@ -154,16 +156,6 @@ impl JournaledStore {
         let unsaved = self.layers.read()?.memories().map(Memory::size).sum();
         Ok(self.layers.database.sizes(unsaved))
     }
-}
-
-/// Returns the combined changes of `groups`.
-fn load(groups: &[UnsavedGroup], files: &JournalFiles) -> io::Result<Memory> {
-    let mut memory = Memory::default();
-    let mut reader = Reader::new(files);
-    for group in groups {
-        replay(group, &mut memory, &mut reader)?;
-    }
-    Ok(memory)
 }
 
 impl Store for JournaledStore {

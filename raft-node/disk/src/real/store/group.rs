@@ -16,7 +16,7 @@ use std::io;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::real::journal::journal_files::{Extent, Extents, Position, Reader};
+use crate::real::journal::journal_files::{Extent, Extents, JournalFiles, Position, Reader};
 use crate::real::journal::{GROUP_HEAD_SIZE, UnsavedGroup};
 use crate::real::rows::memory::{Memory, Value};
 use crate::{damaged, has_checksums};
@@ -114,11 +114,22 @@ impl Group {
     }
 }
 
+/// Returns the combined changes of `groups`.
+pub(super) fn load(groups: &[UnsavedGroup], files: &JournalFiles) -> io::Result<Memory> {
+    let mut memory = Memory::default();
+    let mut reader = Reader::new(files);
+    for group in groups {
+        replay(group, &mut memory, &mut reader)?;
+    }
+    Ok(memory)
+}
+
 /// Applies the changes of a group to `memory`. Their values share its memory.
 ///
 /// A flipped bit must be within a value that has its own checksum. Then only that item is damaged, and can be repaired.
-pub(super) fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Reader<'_>) -> io::Result<()> {
-    let mut decoder = Decoder { group, remaining: &group.operations };
+fn replay(group: &UnsavedGroup, memory: &mut Memory, reader: &mut Reader<'_>) -> io::Result<()> {
+    let operations = group.read(reader)?;
+    let mut decoder = Decoder { begin: group.begin, operations: &operations, remaining: &operations };
     let mut unexplained = group.damaged_at.map(|at| group.begin.extent(GROUP_HEAD_SIZE + at, 1).offset);
     while !decoder.remaining.is_empty() {
         let Some((tree, operation)) = decoder.operation() else {
@@ -164,7 +175,9 @@ enum Operation<'a> {
 
 /// Reads the operations of a group. Its methods return `None` if the bytes do not have the format.
 struct Decoder<'a> {
-    group: &'a UnsavedGroup,
+    /// Position of the group.
+    begin: Position,
+    operations: &'a Bytes,
     remaining: &'a [u8],
 }
 
@@ -182,8 +195,8 @@ impl<'a> Decoder<'a> {
             }
             INSERT | INSERT_FROM_LOG | INSERT_FROM_LOG_IN_FILE => {
                 let offset = self.offset() + VALUE_LENGTH_SIZE;
-                let head = self.group.operations.slice_ref(self.field(VALUE_LENGTH_SIZE)?);
-                let written = self.group.begin.extent(offset, head.len());
+                let head = self.operations.slice_ref(self.field(VALUE_LENGTH_SIZE)?);
+                let written = self.begin.extent(offset, head.len());
                 let in_log = if kind == INSERT { Extents::new() } else { self.extents(kind)? };
                 Operation::Insert { key, head, written, in_log }
             }
@@ -195,7 +208,7 @@ impl<'a> Decoder<'a> {
     /// Takes the extents in the log that follow the head of a value.
     fn extents(&mut self, kind: u8) -> Option<Extents> {
         let count = self.remaining.try_get_u8().ok()?;
-        let file = if kind == INSERT_FROM_LOG_IN_FILE { self.number()? } else { self.group.begin.file };
+        let file = if kind == INSERT_FROM_LOG_IN_FILE { self.number()? } else { self.begin.file };
         let mut extents = Extents::new();
         for _ in 0..count {
             extents.push(Extent { file, offset: self.number()?, length: self.number()? });
@@ -214,6 +227,6 @@ impl<'a> Decoder<'a> {
 
     /// Returns the distance of the next byte from the beginning of the group's header.
     fn offset(&self) -> usize {
-        GROUP_HEAD_SIZE + self.group.operations.len() - self.remaining.len()
+        GROUP_HEAD_SIZE + self.operations.len() - self.remaining.len()
     }
 }

@@ -98,6 +98,37 @@ fn changes_that_a_process_did_not_save_are_loaded_at_once_and_saved_later() {
     assert_eq!(store.range("rows", &[], None, 100).unwrap().len(), 24);
 }
 
+/// sled drops all that follows a damaged place in its file. Here that is everything.
+#[test]
+fn a_database_that_has_lost_many_saves_gets_them_again_one_file_at_a_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(folder.path(), 64 << 10);
+    store.keep_values("rows", 1);
+    let rows = (0..300).map(kept_row);
+    for (index, (key, value)) in (0u64..).zip(rows.clone()) {
+        store.insert(LOG_TREE, &index.to_be_bytes(), &value).unwrap();
+        write_row(&store, &key, index, &value);
+        if index % 8 == 7 {
+            store.sync_now().unwrap();
+        }
+    }
+    store.sync_now().unwrap();
+    drop(store);
+    std::fs::remove_dir_all(folder.path().join("sled")).unwrap();
+
+    let expected: Vec<_> =
+        rows.map(|(key, value)| (key.into(), [b"head", &value[..]].concat().into())).collect();
+    for _start in 0..2 {
+        let store = open(folder.path(), 64 << 10);
+        let loaded = store.sizes().unwrap().unsaved;
+        assert!(loaded < 200_000, "{loaded} of 600,000 bytes are in memory");
+        assert_eq!(store.range("rows", &[], None, usize::MAX).unwrap(), expected);
+        while store.layers.database.count_rows().unwrap() {}
+        let copied = store.sizes().unwrap().rows.unwrap();
+        assert!(copied < 300_000, "{copied} of 1,200,000 bytes were copied into the database");
+    }
+}
+
 /// A forced save waits for the one before it. Another thread writes in the meantime, and its sync comes next.
 #[test]
 fn a_write_during_a_forced_save_is_in_the_journal_after_the_next_sync() {
