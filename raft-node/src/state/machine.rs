@@ -26,8 +26,11 @@ pub trait StateMachine: Send + Sync + 'static {
     /// Applies one command: reads and changes `rows`, and returns a detail of at most
     /// [`crate::command::DETAIL_SIZE_MAX`] bytes. It must be deterministic: no clock, no randomness, and no
     /// I/O except `rows`. If the machine refuses a command (a failed condition, invalid bytes), that is an
-    /// answer and not an error; it must then leave `rows` unchanged. An error means that the disk failed, and
-    /// stops the node.
+    /// answer and not an error; it must then leave `rows` unchanged.
+    ///
+    /// Pass the errors of `rows` on unchanged. A command whose key, value or detail exceeds its limit is then
+    /// [rolled back](crate::command::Verdict::RolledBack) on all members. Any other error means that the disk failed, and stops
+    /// the node.
     fn apply(&self, context: &ApplyContext, rows: &mut dyn Rows, command: &Bytes) -> io::Result<Bytes>;
 
     /// Returns whether `command` only removes rows. A leader with a full disk still accepts such commands, so

@@ -169,7 +169,8 @@ pub enum Verdict {
     /// The write was applied. The detail contains its effect, or that its condition failed.
     #[serde(rename = "a")]
     Applied,
-    /// Tombstone: the write never had an effect and never will.
+    /// The write never had an effect and never will. The detail is empty if a resolve came first. If the command has exceeded a
+    /// limit, the detail names it, as text.
     #[serde(rename = "b")]
     RolledBack,
 }

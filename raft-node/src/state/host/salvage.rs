@@ -102,7 +102,8 @@ impl<S: StateMachine> Host<S> {
             replica.unsaved_count += 1;
             View::change(replica, index, Bytes::new(), moment, |rows| {
                 keys.iter().try_for_each(|key| rows.remove(key))
-            })
+            })?
+            .map_err(io::Error::other)
         })
     }
 }

@@ -13,6 +13,7 @@ mod copy;
 pub(super) mod loader;
 pub(super) mod space;
 mod tags;
+mod undo;
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -4,6 +4,7 @@ mod bulk;
 mod command;
 mod copied;
 mod stored;
+mod undo;
 
 use std::cell::RefCell;
 use std::io;
@@ -13,6 +14,8 @@ use bytes::Bytes;
 
 use self::command::CommandBytes;
 use self::stored::Part;
+pub(super) use self::undo::LimitExceeded;
+use self::undo::Undo;
 use super::replica::{LastWrite, Replica};
 use super::rows::loads::Loads;
 use super::rows::notes::Note;
@@ -51,6 +54,7 @@ pub(super) struct View<R> {
     has_revision: bool,
     /// Writer of the next versions; empty if the command has named none.
     writer: Bytes,
+    undo: Undo,
     /// Values of a reader that must not wait for the disk.
     pub(super) loads: Option<RefCell<Loads>>,
 }
@@ -69,29 +73,36 @@ impl<'a> View<&'a Replica> {
 }
 
 impl<'a> View<&'a mut Replica> {
-    /// Lets the command of the entry at `index` change the rows. At format level 0, it has a revision.
+    /// Lets the command of the entry at `index` change the rows. At format level 0, it has a revision. If it fails because it
+    /// exceeds a limit, it has no effect.
     pub(super) fn change<T>(
         replica: &'a mut Replica,
         index: u64,
         body: Bytes,
         moment: Moment,
         command: impl FnOnce(&mut dyn VersionedRows) -> io::Result<T>,
-    ) -> io::Result<T> {
+    ) -> io::Result<Result<T, LimitExceeded>> {
+        let undo = Undo::begin(replica);
         let (origin, has_revision) = (Origin { index, n: 0 }, moment.level == 0);
         let mut view = Self {
             is_command: true,
             command: CommandBytes::new(body),
             origin,
             has_revision,
+            undo,
             ..Self::new(replica, moment.entry, moment)
         };
-        let done = command(&mut view)?;
+        let done = match command(&mut view) {
+            Ok(done) => done,
+            Err(error) => return view.undo.roll_back(view.replica, error).map(Err),
+        };
+        view.replica.tree.keep_changes();
         view.end_revision();
         if view.replica.head.timeline.is_some_and(|before| before.revision != view.timeline.revision) {
             view.replica.last_write = Some(LastWrite { index, wall_ms: moment.wall_ms });
         }
         view.replica.head.timeline.iter_mut().for_each(|timeline| *timeline = view.timeline);
-        Ok(done)
+        Ok(Ok(done))
     }
 
     /// Checks a row against the limits for machines.
@@ -101,13 +112,8 @@ impl<'a> View<&'a mut Replica> {
             LARGE_LEVEL..HUGE_LEVEL => ROW_VALUE_SIZE_MAX,
             HUGE_LEVEL.. => HUGE_COMMAND_SIZE_MAX,
         };
-        let (key, value) = (key.len(), value.len());
-        if key > ROW_KEY_SIZE_MAX || value > size_max {
-            let what =
-                format!("row with a key of {key} bytes and a value of {value} bytes exceeds the limits");
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
-        }
-        Ok(())
+        LimitExceeded::check("a key", key.len(), ROW_KEY_SIZE_MAX)?;
+        LimitExceeded::check("a value", value.len(), size_max)
     }
 
     /// Sets or removes a plain row. Watches learn of it if it `is_change`.
@@ -186,6 +192,7 @@ impl<R: Deref<Target = Replica>> View<R> {
             origin,
             has_revision: false,
             writer,
+            undo: Undo::default(),
             loads: None,
         }
     }
@@ -369,6 +376,7 @@ impl VersionedRows for View<&mut Replica> {
     fn adopt(&mut self, key: &[u8], version: Version, value: Bytes) -> io::Result<()> {
         self.check_size(key, &value)?;
         self.set_plain(key, None, false)?;
+        self.undo.adopted.push(Bytes::copy_from_slice(key));
         self.add(key, version, &value, false)
     }
 
@@ -389,14 +397,17 @@ impl VersionedRows for View<&mut Replica> {
     }
 
     fn resume_revision(&mut self) {
+        self.undo.is_impossible = true;
         self.has_revision = true;
     }
 
     fn copied(&mut self) -> Option<&mut dyn CopiedRows> {
+        self.undo.is_impossible = true;
         Some(self)
     }
 
     fn note(&mut self, content: Bytes) {
+        self.undo.is_impossible = true;
         self.replica.unversioned_digest.take();
         self.replica.notes.add(Note {
             index: self.origin.index,

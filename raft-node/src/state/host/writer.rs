@@ -10,7 +10,7 @@ use openraft::type_config::alias::EntryOf;
 use super::forget::{FORGOTTEN_PER_ENTRY, FORGOTTEN_PER_TICK};
 use super::marks::is_common_end;
 use super::replica::Replica;
-use super::view::View;
+use super::view::{LimitExceeded, View};
 use crate::command::{CodecError, Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
 use crate::disk::damaged;
 use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
@@ -224,6 +224,10 @@ impl<S: StateMachine> Writer<'_, S> {
         }
         let done =
             View::change(self.replica, index, Bytes::new(), moment, |rows| self.machine.tick(&moment, rows))?;
+        let done = done.unwrap_or_else(|exceeded| {
+            tracing::error!(index, "the state machine's tick is rolled back: {exceeded}");
+            0
+        });
         // What is left is removed by the next one.
         let is_unfinished = self.replica.forget(Some(limits), FORGOTTEN_PER_TICK)? >= FORGOTTEN_PER_TICK;
         let sessions = if let Reply::Expired { count } = expired { count } else { 0 };
@@ -248,20 +252,24 @@ impl<S: StateMachine> Writer<'_, S> {
     /// Applies a command of the machine. Returns the record of its outcome.
     fn apply_body(&mut self, index: u64, wall_ms: u64, body: &Bytes) -> io::Result<Record> {
         let moment = self.moment(index, wall_ms);
-        let detail = View::change(self.replica, index, body.clone(), moment, |rows| match moment.level {
-            0 => self.machine.apply(
-                &ApplyContext { revision: moment.entry, time_ms: moment.clock_ms },
-                rows,
-                body,
-            ),
-            _ => self.machine.apply_versioned(&moment, rows, body),
+        let applied = View::change(self.replica, index, body.clone(), moment, |rows| {
+            let detail = if moment.level == 0 {
+                let context = ApplyContext { revision: moment.entry, time_ms: moment.clock_ms };
+                self.machine.apply(&context, rows, body)?
+            } else {
+                self.machine.apply_versioned(&moment, rows, body)?
+            };
+            LimitExceeded::check("an answer", detail.len(), DETAIL_SIZE_MAX)?;
+            Ok(detail)
         })?;
-        if detail.len() > DETAIL_SIZE_MAX {
-            let what = format!("entry {index}: detail of {} bytes exceeds {DETAIL_SIZE_MAX}", detail.len());
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
-        }
+
         let revision = self.replica.head.timeline.map_or(moment.entry, |timeline| timeline.revision);
-        Ok(Record { verdict: Verdict::Applied, revision, detail })
+        Ok(match applied {
+            Ok(detail) => Record { verdict: Verdict::Applied, revision, detail },
+            Err(exceeded) => {
+                Record { verdict: Verdict::RolledBack, revision, detail: exceeded.to_string().into() }
+            }
+        })
     }
 
     fn moment(&self, index: u64, wall_ms: u64) -> Moment {

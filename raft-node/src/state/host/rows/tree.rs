@@ -44,6 +44,10 @@ pub(crate) struct Tree {
     pub(crate) changed_size: usize,
     /// Entries are being applied. A client's read can fail, but they have to wait for a file descriptor.
     pub(crate) is_applying: bool,
+    /// Set while a command runs.
+    is_recording: bool,
+    /// Keys that it has changed, in order, each with the unsaved change that it had before.
+    undo_log: Vec<(MapKey, Option<Change>)>,
 }
 
 /// Combined changes of one item.
@@ -55,6 +59,11 @@ struct Change {
 }
 
 impl Change {
+    /// Returns its approximate size in bytes.
+    fn size(&self, key: &[u8]) -> usize {
+        key.len() + CHANGE_OVERHEAD + self.item.as_ref().map_or(0, |(head, tail)| head.len() + tail.len())
+    }
+
     fn item(&self) -> Option<Bytes> {
         self.item.as_ref().map(|(head, tail)| join(head, tail))
     }
@@ -94,6 +103,8 @@ impl Tree {
             unsaved_size: 0,
             changed_size: 0,
             is_applying: false,
+            is_recording: false,
+            undo_log: Vec::new(),
         }
     }
 
@@ -227,20 +238,39 @@ impl Tree {
 
     /// Sets or removes an item. `existed` tells whether the key had one.
     pub(crate) fn change(&mut self, key: &[u8], existed: bool, item: Option<Parts>) {
-        let size = |item: &Option<Parts>| {
-            item.iter().fold(key.len() + CHANGE_OVERHEAD, |sum, it| sum + it.0.len() + it.1.len())
-        };
-        self.changed_size += size(&item);
-        let (place, mut is_stored) = (self.unsaved.entry(key.into()), existed);
+        let mut change = Change { is_stored: existed, item };
+        self.changed_size += change.size(key);
+        let place = self.unsaved.entry(key.into());
         if let Entry::Occupied(known) = &place {
-            self.unsaved_size -= size(&known.get().item);
-            is_stored = known.get().is_stored;
+            change.is_stored = known.get().is_stored;
         }
-        if is_stored || item.is_some() {
-            self.unsaved_size += size(&item);
-            place.insert_entry(Change { is_stored, item });
-        } else if let Entry::Occupied(known) = place {
-            known.remove();
+
+        // An item that comes and goes between two saves never reaches the store.
+        let is_needed = change.is_stored || change.item.is_some();
+        let replaced = replace(place, is_needed.then_some(change), &mut self.unsaved_size);
+        if self.is_recording {
+            self.undo_log.push((key.into(), replaced));
+        }
+    }
+
+    /// Begins to record the changes, until [`Tree::keep_changes`] or [`Tree::undo_changes`]. No save may come in between.
+    pub(crate) fn record_changes(&mut self) {
+        self.undo_log.clear();
+        self.is_recording = true;
+    }
+
+    /// Ends the recording.
+    pub(crate) fn keep_changes(&mut self) {
+        self.undo_log.clear();
+        self.is_recording = false;
+    }
+
+    /// Ends the recording, and takes back the recorded changes.
+    pub(crate) fn undo_changes(&mut self) {
+        assert!(self.is_recording, "the changes were not recorded");
+        self.is_recording = false;
+        while let Some((key, before)) = self.undo_log.pop() {
+            replace(self.unsaved.entry(key), before, &mut self.unsaved_size);
         }
     }
 
@@ -275,5 +305,26 @@ impl Tree {
 
     fn name_of(&self, key: &[u8]) -> &str {
         &self.names[usize::from(key.starts_with(&[CLASS_PIECE]))]
+    }
+}
+
+/// Sets or removes the unsaved change of a key, and updates the `total_size` of all. Returns the one before.
+fn replace(
+    place: Entry<'_, MapKey, Change>,
+    change: Option<Change>,
+    total_size: &mut usize,
+) -> Option<Change> {
+    if let Entry::Occupied(known) = &place {
+        *total_size -= known.get().size(known.key());
+    }
+    *total_size += change.as_ref().map_or(0, |change| change.size(place.key()));
+    match (place, change) {
+        (Entry::Occupied(mut known), Some(change)) => Some(known.insert(change)),
+        (Entry::Occupied(known), None) => Some(known.remove()),
+        (Entry::Vacant(place), Some(change)) => {
+            place.insert(change);
+            None
+        }
+        (Entry::Vacant(_), None) => None,
     }
 }

@@ -238,13 +238,40 @@ fn what_would_make_nodes_differ_is_an_error() {
         host
     };
     assert!(host().apply_all([write(2, 1, 1, "fail")]).is_err(), "a disk error of the machine");
-    assert!(host().apply_all([write(2, 1, 1, "chatter")]).is_err(), "too long a detail");
     assert!(host().apply_all([open_session(1, 2)]).is_err(), "an entry twice");
     let garbage = Entry::new(log_id(2), EntryPayload::Normal(Proposal(Bytes::from_static(b"\x07"))));
     let error = host().apply_all([garbage]).unwrap_err();
     assert!(error.to_string().contains("log entry 2"), "{error}");
-    let long = "k".repeat(crate::machine::ROW_KEY_SIZE_MAX + 1);
-    assert!(host().apply_all([write(2, 1, 1, &format!("put {long} 1 1"))]).is_err());
+}
+
+#[test]
+fn a_command_that_exceeds_a_limit_is_rolled_back() {
+    let long = "k".repeat(5_000);
+    for (excess, reason) in [
+        (&format!("put {long} 1 1")[..], "a key of 5000 bytes exceeds the limit of 4160"),
+        ("put huge 1200000 1", "a value of 1200000 bytes exceeds the limit of 1114112"),
+        ("chatter", "an answer of 257 bytes exceeds the limit of 256"),
+    ] {
+        // The earlier rows are saved, or are still in memory.
+        for unsaved_size_max in [0, usize::MAX] {
+            let disk = TestDisk::default();
+            let host = open_lazy(disk.handle(), unsaved_size_max).unwrap();
+            let first = write(2, 1, 1, &format!("put a 1 1;put big {BIG} 2"));
+            host.apply_all([open_session(1, 1), first]).unwrap();
+            let before = host.sight().rows;
+
+            let steps = format!("put a 2 2;put a 3 3;delete big;put new {BIG} 4;{excess}");
+            let replies = host.apply_all([write(3, 1, 2, &steps), write(4, 1, 2, &steps)]).unwrap();
+            let record = Record { verdict: Verdict::RolledBack, revision: 3, detail: reason.into() };
+            assert_eq!(replies, [Reply::Settled(record.clone()), Reply::Settled(record)]);
+            assert_eq!(host.sight().rows, before);
+
+            let next = write(5, 1, 3, &format!("delete {};copy big a", long.repeat(20)));
+            assert_eq!(host.apply_all([next]).unwrap(), [applied_reply(5)]);
+            host.core.save(&mut host.core.sessions.lock()).unwrap();
+            assert_eq!(open(disk.handle()).unwrap().sight(), host.sight());
+        }
+    }
 }
 
 #[test]

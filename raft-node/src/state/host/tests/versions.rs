@@ -5,6 +5,7 @@ mod lost;
 mod memory;
 mod pins;
 mod retention;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -26,7 +27,7 @@ use crate::state::levels::{LARGE_LEVEL, LEVEL, WRITERS_LEVEL};
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo
 /// has it), `by WRITER`, `clear FROM TO` (removes a range), `untag TAG` (removes the rows that were set with this
-/// seed), `next` (ends the revision), and `waive REVISION`. The detail has the number of rows for each `clear` and
+/// seed), `adopt KEY`, `next` (ends the revision), and `waive REVISION`. The detail has the number of rows for each `clear` and
 /// `untag`.
 struct Steps {
     limits: HistoryLimits,
@@ -59,6 +60,11 @@ impl StateMachine for Steps {
                 ["untag", tag] => {
                     let set = RowSet { from: Bytes::new(), to: None, tag: tag.parse().ok() };
                     counts.push(rows.remove_all(&set)?.count.to_string());
+                }
+                ["adopt", key] => {
+                    let version =
+                        crate::machine::Version { revision: 1, created: 1, number: 1, tag: 9, size: 3 };
+                    rows.adopt(key.as_bytes(), version, Bytes::from_static(b"old"))?;
                 }
                 ["next"] => rows.end_revision(),
                 ["derive", key] => {

@@ -245,6 +245,14 @@ impl Chain {
         (kept, value_size)
     }
 
+    /// Returns the chain without its newest version, unless that is the only one. The value of the version before is not in memory.
+    pub(crate) fn without_newest(mut self) -> Option<Self> {
+        self.unfold();
+        let Self::Many(mut many) = self else { return None };
+        let before = many.older.pop_back()?;
+        Some(Self::new(Record::new(before, &[]), Bytes::new(), many.older))
+    }
+
     /// As [`Chain::push`] for a removal. The usual row has one version, and needs only one allocation here.
     pub(crate) fn push_removal(&mut self, removal: Kept) -> (Kept, usize) {
         if let Self::One(record) = self

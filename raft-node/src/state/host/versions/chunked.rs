@@ -74,7 +74,7 @@ impl<T> Chunked<T> {
         item
     }
 
-    fn pop_back(&mut self) -> Option<T> {
+    pub(crate) fn pop_back(&mut self) -> Option<T> {
         let item = self.chunks.back_mut()?.pop_back();
         self.chunks.pop_back_if(|last| last.is_empty());
         self.count -= 1;

@@ -36,6 +36,7 @@ impl View<&mut Replica> {
             removed.add(count as u64, chains.map(|chain| chain.version().tag));
             if count > SINGLE_COUNT_MAX && self.timeline.level >= BULK_LEVEL {
                 let revision = self.take_revision();
+                self.undo.is_impossible = true;
                 self.replica.versions.begin_bulk(part, revision, self.origin.n, self.moment.clock_ms);
                 self.origin.n += 1;
             } else {
