@@ -28,9 +28,10 @@ def test_sighup_reloads_the_quotas_unless_the_file_is_wrong(rig: Rig) -> None:
     assert children == [{"key": "app/", "keys": 2, "bytes": 12, "history_versions": 0, "history_bytes": 0}]
 
 
-def test_check_prints_the_quotas_and_warns_of_a_star(rig: Rig) -> None:
+def test_check_prints_the_quotas_and_refuses_a_star(rig: Rig) -> None:
     file = rig.folder / "quotas.toml"
-    file.write_text('"app/*" = { bytes = "1.5Ki" }')
+    file.write_text('"app/" = { bytes = "1.5Ki" }')
     options = ["--id=1", "--members=1=127.0.0.1:7301", "--data=data", f"--quota-file={file}"]
-    checked = rig.run(rig.kv_server, "run", "--check", *options, says='quota "app/*": at most 1536 bytes')
-    assert checked.says('you may mean "app/"')
+    rig.run(rig.kv_server, "run", "--check", *options, says='quota "app/": at most 1536 bytes')
+    file.write_text('"app/*" = { bytes = "1.5Ki" }')
+    rig.run(rig.kv_server, "run", "--check", *options, code=2, says='no wildcards: write "app/"')

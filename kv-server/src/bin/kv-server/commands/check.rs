@@ -36,9 +36,6 @@ pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
     ))?;
     for quota in config.quota_file.iter().flat_map(|file| &file.quotas) {
         print(&format!("{}\n", quotas::describe(quota)))?;
-        if let Some(warning) = quotas::warning(quota) {
-            tell(&warning);
-        }
     }
     Ok(())
 }

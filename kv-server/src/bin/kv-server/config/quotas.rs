@@ -78,21 +78,9 @@ pub(crate) fn describe(quota: &PrefixQuota) -> String {
     format!("quota \"{}\": at most {}", terminal::line(&quota.prefix), limits.join(" and "))
 }
 
-/// Returns a warning if the prefix looks like a pattern. It is no error, because keys may contain a star.
-pub(crate) fn warning(quota: &PrefixQuota) -> Option<String> {
-    let prefix = terminal::line(&quota.prefix);
-    let (before, _) = prefix.split_once('*')?;
-    Some(format!(
-        "the quota \"{prefix}\" limits only keys that contain the star itself: a prefix has no wildcards, so you may mean \"{before}\""
-    ))
-}
-
 fn log(quotas: &[PrefixQuota]) {
     for quota in quotas {
         tracing::info!("{}", describe(quota));
-        if let Some(warning) = warning(quota) {
-            tracing::warn!("{warning}");
-        }
     }
 }
 
@@ -107,6 +95,10 @@ fn parse(text: &str) -> anyhow::Result<Vec<PrefixQuota>> {
 
     let mut quotas = Vec::new();
     for (prefix, Limits { keys, bytes }) in table {
+        // As a pattern, it would limit nothing.
+        if let Some((before, _)) = prefix.split_once('*') {
+            bail!("has a star in {prefix:?}, but a prefix has no wildcards: write {before:?}");
+        }
         let wrong = || format!("has a wrong size for {prefix:?}: write it as in \"500MB\" or \"2GiB\"");
         let bytes_max = match bytes {
             Some(value) => Some(size(&value).with_context(wrong)?),
@@ -138,6 +130,7 @@ mod tests {
         for (text, problem) in [
             ("a = { key = 5 }", "unknown field"),
             ("a = {}", "neither"),
+            ("'a/*' = { keys = 5 }", r#"no wildcards: write "a/""#),
             ("a = { bytes = -1 }", "wrong size"),
         ] {
             let error = parse(text).unwrap_err().to_string();
