@@ -48,6 +48,7 @@ mod run;
 mod scenarios;
 mod simulation;
 mod size;
+mod snapshots;
 mod space;
 mod state;
 #[cfg(all(target_os = "linux", not(kv_portable)))]

@@ -9,11 +9,10 @@ use crate::machine::levels::LEVEL_LARGE;
 use crate::service::Running;
 
 impl Running {
-    /// Returns whether the node has no leader, and finds none in the time of an election.
+    /// Returns whether the node has no leader, and finds none in the time of an election. A node that only lags behind its
+    /// leader is not alone: it can wait for the newest state.
     pub(in crate::service) async fn is_alone(&self, runtime: &Runtime) -> bool {
-        let node = &self.node;
-        let is_led = |status: &Status| status.is_ready() && node.hears_leader();
-        node.wait_for(is_led, runtime.now() + ELECTION_TIME).await.is_err()
+        self.node.wait_for(Status::is_ready, runtime.now() + ELECTION_TIME).await.is_err()
     }
 
     /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
