@@ -103,7 +103,7 @@ def test_both_sides_of_a_fork_are_restored_by_their_names(rig: Rig) -> None:
     assert sorted(found) == [["common", "copy"], ["common", "original"]]
 
 
-@pytest.mark.release("904a698")
+@pytest.mark.release("0b4327b")
 def test_backups_of_the_last_release_are_continued(rig: Rig, released: Path) -> None:
     programs = rig.programs
     settings = place(rig)
@@ -117,7 +117,7 @@ def test_backups_of_the_last_release_are_continued(rig: Rig, released: Path) -> 
     cluster.kill()
     cluster.programs = programs
     cluster.up()
-    eventually("the switch of the format level", lambda: cluster.status()["format"]["level"] > 7)
+    eventually("the switch of the format level", lambda: cluster.status()["format"]["level"] > 10)
     save_there("new")
     cluster.kill()
 

@@ -15,7 +15,7 @@ from .messages import Message
 # The latest release, and its format level.
 RELEASE = "0b4327b"
 RELEASED_LEVEL = 10
-NEW_LEVEL = 10
+NEW_LEVEL = 11
 # Number of steps that each client must make after each restart.
 PROGRESS = 10
 

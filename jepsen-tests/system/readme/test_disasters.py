@@ -139,16 +139,16 @@ def upgrade_then(rig: Rig, released: Path, *steps: str) -> None:
     type_in(rig, *trial, *steps, "healthy", is_back, setup=f"previous={shlex.quote(str(released / 'kv-server'))}")
 
 
-@pytest.mark.release("679ab68")
+@pytest.mark.release("0b4327b")
 def test_a_rollback_before_the_switch_keeps_all_writes(rig: Rig, released: Path) -> None:
     downgrade, _, _ = blocks("Roll back", "upgrade")
     upgrade_then(rig, released, everywhere(downgrade), '[ "$(kv-client get trial)" = yes ]')
 
 
-@pytest.mark.release("679ab68")
+@pytest.mark.release("0b4327b")
 def test_a_rollback_after_the_switch_serves_the_snapshot(rig: Rig, released: Path) -> None:
     _, set_aside, restore = blocks("Roll back", "upgrade")
     switch = 'sed -i /^format_level_max/d "$machine/kv-server.toml"; systemctl stop; systemctl start; healthy\n'
-    is_announced = 'until grep "switched from format level 9 to 10" "$machine/log"; do sleep 0.2; done\n'
+    is_announced = 'until grep "switched from format level 10 to 11" "$machine/log"; do sleep 0.2; done\n'
     steps = map(everywhere, [switch, is_announced, set_aside, restore])
     upgrade_then(rig, released, *steps, "healthy", "kv-client cas trial --absent again")
