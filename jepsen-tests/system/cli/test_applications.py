@@ -12,7 +12,10 @@ def test_credentials_are_limited_and_rotated_and_a_mistake_leaves_nothing(rig: R
     def as_user(name: str, *arguments: str, code: int = 0) -> Ended:
         return rig.run(rig.kv_client, f"--config={name}/client.toml", *arguments, code=code)
 
-    cluster.kv("user", "add-app", "shop", "--prefix=shop/", says="authentication is off")
+    cluster.kv("user", "add-app", "shop", "--prefix=shop/")
+    as_user("shop", "put", "shop/a", "early")
+    as_user("shop", "put", "other", "early", code=7)
+    as_user("shop", "snapshot", "save", "all", code=7)
     for command in ("user add root --no-password", "user grant-role root root", "auth enable"):
         cluster.kv(*command.split())
     cluster.kv("user", "add-app", "viewer", "--prefix=shop/", "--read-only")

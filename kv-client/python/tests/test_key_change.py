@@ -54,6 +54,9 @@ class KeyChange(unittest.TestCase):
         self.addCleanup(self.cluster.close)
         self.kv("nodes", "wait")
         self.kv("nodes", "user", "add", "alice", "--new-key", "alice")
+        self.kv("nodes", "role", "add", "own")
+        self.kv("nodes", "role", "grant-permission", "own", "readwrite", "alice", "--prefix")
+        self.kv("nodes", "user", "grant-role", "alice", "own")
         self.copy("alice", "old-alice")
 
     def keygen(self, flag: str, file: str) -> None:

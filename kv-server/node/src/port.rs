@@ -356,6 +356,11 @@ impl Node for PortNode {
             || self.service().and_then(Service::running).is_some_and(Running::requires_users)
     }
 
+    fn limits(&self, caller: &Caller) -> bool {
+        self.check_data().is_err()
+            || self.service().and_then(Service::running).is_some_and(|running| running.limits(caller))
+    }
+
     fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
         users::identify(self, credential)
     }

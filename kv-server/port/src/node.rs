@@ -213,6 +213,11 @@ pub trait Node: Send + Sync {
     /// Returns whether requests need a user, as far as the node knows.
     fn requires_users(&self) -> bool;
 
+    /// Returns whether the rights of a client are checked, as far as the node knows. Those of a user with a key always are.
+    fn limits(&self, _caller: &Caller) -> bool {
+        self.requires_users()
+    }
+
     /// Returns the client that shows a credential. Fails with [`Error::Auth`] if a user is needed and the credential
     /// names none, and with other errors if the node cannot tell now.
     fn identify(&self, credential: Credential<'_>) -> Soon<Login>;

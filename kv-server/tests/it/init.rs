@@ -121,8 +121,11 @@ async fn the_printed_commands_lead_to_a_secure_cluster_that_grows_and_renews() {
     assert!(curl("admin", false).await.ends_with(" 403"));
     let issued = done(desk.server("init --client alice")).await;
     done(desk.shell(printed(&issued, "curl")[0])).await;
-    done(desk.shell(printed(&issued, "kv-client")[0])).await;
     assert_eq!(curl("clients/alice", true).await, "hello 200");
+    done(desk.shell(printed(&issued, "kv-client")[0])).await;
+    let is_limited =
+        async || curl("clients/alice", true).await.contains("`alice` may not read").then_some(());
+    client.eventually("the limits of a user, before authentication is on", is_limited).await;
     for command in ["user add root", "user grant-role root root", "auth enable"] {
         done(desk.shell(&format!("kv-client {command} --timeout 30s"))).await;
     }

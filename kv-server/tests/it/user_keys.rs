@@ -13,7 +13,7 @@ use rpc_core::rpc::{CallError, Code, Never};
 use rpc_core::security::{Security, SharedKey};
 
 use crate::support::cluster::{ALL, CALL, Cluster, address, key, simulate};
-use crate::support::users::{add, change, enable, reason, written};
+use crate::support::users::{add, change, enable, reason, user, written};
 
 const CLUSTER_KEY: SharedKey = SharedKey::new([5; 32]);
 
@@ -84,6 +84,38 @@ fn a_user_has_its_rights_and_sessions_and_no_others() {
         let own = alice.begin().await.unwrap().token();
         let resolved = alice.resolve(&own).await.unwrap();
         assert!(matches!(resolved, Resolved::Settled(_)), "{resolved:?}");
+    });
+}
+
+#[test]
+fn a_user_with_a_key_is_limited_before_and_after_authentication() {
+    simulate(64, 1, with_key, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
+        let root = cluster.library();
+        let (alice, _) = cluster.connect(9_001, security(add_with_key(&root, "alice", "a", 1).await));
+        add(&root, "bob", "b", Access::Read).await;
+        let denied = Some(AuthError::PermissionDenied);
+        let check_limits = async || {
+            // The second one is a client with a certificate, as the HTTP port presents it.
+            for client in [alice.clone(), root.acting_for(user("alice"))] {
+                assert_eq!(reason(&client.get("b").await.unwrap_err()), denied);
+                assert!(client.get("a").await.is_ok());
+            }
+            assert_eq!(written(&alice.put("a", "1").await), Ok(()));
+            assert_eq!(written(&alice.put("b", "1").await), Err(denied));
+            let promotion = AuthChange::GrantRole { user: "alice".to_owned(), role: ROOT.to_owned() };
+            assert!(alice.change_auth(promotion).await.is_err());
+            // As in etcd, a user without a key is not limited.
+            assert!(root.acting_for(user("bob")).get("a").await.is_ok());
+        };
+
+        check_limits().await;
+        enable(&root).await;
+        change(&root, AuthChange::Disable).await;
+        check_limits().await;
+
+        change(&root, AuthChange::RevokeRole { user: "alice".to_owned(), role: "alice".to_owned() }).await;
+        assert_eq!(written(&alice.put("a", "2").await), Err(denied));
     });
 }
 

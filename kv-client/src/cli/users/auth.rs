@@ -21,7 +21,7 @@ pub(crate) struct Auth {
 enum Verb {
     /// Require a user from now on. The user root must exist, and have the role root
     Enable,
-    /// Allow every request again. Users and roles are kept, and all tokens end
+    /// Stop requiring a user. Users and roles are kept, users with a key keep their limits, and all tokens end
     Disable,
     /// Print whether authentication is on
     Status,

@@ -23,7 +23,7 @@ impl Rights {
     /// Returns the rights that the roles of the request's client add up to.
     pub(super) async fn of_client(gateway: &Gateway) -> Result<Self, Error> {
         let Caller::User(name) = &gateway.login.caller else { return Ok(Self::all()) };
-        if !gateway.node.requires_users() {
+        if !gateway.node.limits(&gateway.login.caller) {
             return Ok(Self::all());
         }
         let roles = match gateway.auth(AuthQuestion::User(name.clone())).await {

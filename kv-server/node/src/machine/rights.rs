@@ -125,6 +125,23 @@ impl Needs {
     }
 }
 
+/// Returns whether the rights of a client are checked.
+///
+/// While authentication is off, they are only for a user who has a key, also if it shows a certificate: the key was handed
+/// out with limits. etcd's API cannot make such a user, so setting up users works there as in etcd.
+pub(crate) fn is_limited(rows: &dyn VersionsRead, caller: &Caller) -> bool {
+    match caller {
+        Caller::Root => false,
+        _ if auth::is_on(rows) => true,
+        Caller::Anyone => false,
+        Caller::User(name) => match Granted::remembered(rows, name) {
+            Ok(granted) => Option::as_ref(&granted).is_some_and(|granted| !granted.user.key.is_empty()),
+            // The check of the rights reads the row again, and reports the failure.
+            Err(_) => true,
+        },
+    }
+}
+
 /// Returns whether a client has the rights that a request needs.
 ///
 /// # Errors
@@ -132,7 +149,7 @@ impl Needs {
 pub(crate) fn check(rows: &dyn VersionsRead, login: &Login, needs: &Needs) -> io::Result<Result<(), Error>> {
     let name = match &login.caller {
         Caller::Root => return Ok(Ok(())),
-        _ if !auth::is_on(rows) || *needs == Needs::Nothing => return Ok(Ok(())),
+        caller if *needs == Needs::Nothing || !is_limited(rows, caller) => return Ok(Ok(())),
         Caller::Anyone => return Ok(Err(AuthError::UserEmpty.into())),
         Caller::User(name) => name,
     };
@@ -191,6 +208,7 @@ pub(super) fn check_command(
     sender: &Login,
     command: &Decoded,
 ) -> io::Result<Result<(), AuthError>> {
+    // Every version must apply an entry alike, so only the admission checks rights while authentication is off.
     if !auth::is_on(rows) {
         return Ok(Ok(()));
     }

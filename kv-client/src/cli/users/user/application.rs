@@ -57,16 +57,11 @@ impl Application {
             ));
         })?;
 
-        let is_off =
-            matches!(ask(AuthQuestion::Status, context).await, Ok(AuthAnswer::Status { enabled: false, .. }));
         if !context.quiet {
             note(format_args!(
                 "copy {} to the application, and set KV_CLIENT_CONFIG to the {SETTINGS_FILE} in it",
                 folder.display()
             ));
-        }
-        if is_off {
-            note("authentication is off, so rights limit nobody yet: see `kv-client auth enable`");
         }
         Ok(Exit::Done)
     }
@@ -97,10 +92,9 @@ impl Application {
         }
     }
 
-    /// Gives the user its key and its rights.
+    /// Gives the user its rights and its key.
     async fn equip(&self, key: &UserKey, folder: &Path, context: &Context) -> Result<(), Exit> {
         let user = self.name.clone();
-        done(register(user.clone(), key, &folder.join(KEY_FILE), context).await)?;
         let role = self.role.clone().unwrap_or_else(|| user.clone());
         if self.role.is_none() {
             done(change(AuthChange::AddRole(role.clone()), &format!("role {role} is added"), context).await)?;
@@ -115,7 +109,10 @@ impl Application {
             )?;
         }
         let sentence = format!("user {user} has the role {role}");
-        done(change(AuthChange::GrantRole { user, role }, &sentence, context).await)
+        done(change(AuthChange::GrantRole { user: user.clone(), role }, &sentence, context).await)?;
+
+        // The key comes last, because it also limits a running application with a certificate of this name.
+        done(register(user, key, &folder.join(KEY_FILE), context).await)
     }
 }
 

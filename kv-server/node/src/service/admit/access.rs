@@ -59,9 +59,8 @@ impl Access {
     ) -> Self {
         let is_root = login.caller == Caller::Root;
         let is_kept = !is_root && operation.is_read();
-        // While authentication is off, only requests that wait may see that it is turned on. Writes are checked
-        // when they are applied.
-        let is_checked = is_kept || !is_root && node.look(|rows, _| auth::is_on(rows));
+        // Only requests that wait may see that their client becomes limited. Writes are checked when they are applied.
+        let is_checked = is_kept || !is_root && node.look(|rows, _| rights::is_limited(rows, &login.caller));
         let needs = match operation {
             _ if !is_checked => Needs::Nothing,
             // A client without a login may read all keys or none, so the most frequent request need not list them.
@@ -88,10 +87,15 @@ impl Access {
         if self.login.caller == Caller::Root {
             return Ok(());
         }
-        let (is_on, checked) =
-            node.look(|rows, _| (auth::is_on(rows), rights::check(rows, &self.login, &self.needs)));
+        let (is_limited, checked) = node.look(|rows, _| {
+            (rights::is_limited(rows, &self.login.caller), rights::check(rows, &self.login, &self.needs))
+        });
         checked.map_err(Error::disk)??;
-        if is_on && self.needs_leader && !node.hears_leader() {
+        // The user was deleted after its key was looked up. That must not lift its limits.
+        if self.is_direct && !is_limited {
+            return Err(Error::denied("the key belongs to no user"));
+        }
+        if is_limited && self.needs_leader && !node.hears_leader() {
             return Err(KvError::NoQuorum.into());
         }
         Ok(())
@@ -196,6 +200,11 @@ impl Running {
     /// Returns whether requests need a user, as far as this node knows.
     pub(crate) fn requires_users(&self) -> bool {
         self.node.look(|rows, _| auth::is_on(rows))
+    }
+
+    /// Returns whether the rights of a client are checked, as far as this node knows.
+    pub(crate) fn limits(&self, caller: &Caller) -> bool {
+        self.node.look(|rows, _| rights::is_limited(rows, caller))
     }
 
     /// Returns whether a user has this public key. A node without the cluster's data asks later.

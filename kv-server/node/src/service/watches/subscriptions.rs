@@ -36,7 +36,7 @@ pub(crate) use self::source::Source;
 use self::source::{check_kept, compacted};
 use crate::follow::fenced;
 use crate::machine::rights::{self, Needs};
-use crate::machine::{auth, compaction, follow};
+use crate::machine::{compaction, follow};
 use crate::plant;
 use crate::replica::readiness;
 use crate::service::admit::admission::Client;
@@ -290,7 +290,7 @@ impl Subscriber {
             return Ok(false);
         }
         self.hub.node.look(|rows, _| {
-            if !auth::is_on(rows) {
+            if !rights::is_limited(rows, &self.login.caller) {
                 return Ok(false);
             }
             rights::check(rows, &self.login, &Needs::read(keys.clone())).map_err(Error::disk)??;

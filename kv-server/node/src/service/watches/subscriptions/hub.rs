@@ -69,7 +69,7 @@ impl Hub {
     }
 
     async fn follow(self: Arc<Self>) {
-        let mut checked_rights = None;
+        let mut checked_rights = 0;
         let mut tick = Box::pin(self.runtime.sleep(TICK));
         loop {
             let Some(seen) = self.registry().continue_following() else { return };
@@ -160,10 +160,10 @@ impl Hub {
     }
 }
 
-/// Returns a number that changes with users and roles, or `None` while no rights are needed.
-fn rights_revision(rows: &dyn VersionsRead) -> Option<u64> {
+/// Returns a number that changes with users and roles.
+fn rights_revision(rows: &dyn VersionsRead) -> u64 {
     // The node notices a failed disk by itself.
-    auth::is_on(rows).then(|| auth::settings(rows).map_or(0, |settings| settings.revision))
+    auth::settings(rows).map_or(0, |settings| settings.revision)
 }
 
 /// Number of comparisons of a key with a range after which the other tasks run.

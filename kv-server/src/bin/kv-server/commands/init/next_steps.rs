@@ -78,7 +78,7 @@ pub(super) fn client_added(
         text += &format!("\n  {line}\n");
     }
     text += &format!(
-        "\nUntil `kv-client auth enable`, it can read and change all keys. Afterwards it has the rights of its user. To add one:\n\n  \
+        "\nIt has the rights of its user. Without a user, it has all rights until `kv-client auth enable`. To add one:\n\n  \
          kv-client --config {} user add {}\n",
         word(&folder.path().join(ADMIN).join(CLIENT_SETTINGS_FILE)),
         quote(user)
