@@ -47,6 +47,9 @@ class Cluster(Nodes):
             "http": self.http[node],
             "key-file": self.key_file,
         }
+        if not self.key_file and self.programs == self.rig.programs:
+            # The rig asks over UDP, also where the HTTP port needs credentials. Releases allow that by default.
+            settings["members-only"] = "false"
         if self.certificates:
             settings["http-tls-cert"] = self.certificates.certificate("server")
             settings["http-tls-key"] = self.certificates.key("server")

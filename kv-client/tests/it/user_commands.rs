@@ -103,7 +103,6 @@ async fn users_and_roles_are_changed_as_typed() {
             "{arguments:?}: {done:?}"
         );
     }
-    assert!(real.run(&["auth", "enable"]).await.stderr.contains("UDP stays open"));
     real.run(&["role", "add", "r"]).await.says(4, "role name already exists");
     real.run(&["user", "add", ""]).await.says(7, "user name is empty");
     real.run_with(&["user", "add", "bob"], "").await.says(7, "a password has 1 to 1024 bytes, not 0");

@@ -52,6 +52,8 @@ pub use self::options::{BackupOptions, Options};
 #[doc(hidden)]
 pub use crate::replica::quotas::{PrefixQuota, QuotaUse};
 #[doc(hidden)]
+pub use crate::service::admit::members_only::MembersOnly;
+#[doc(hidden)]
 pub use crate::service::users::tokens::TokenTtl;
 
 /// Maximum delay of an acknowledgement. A write is answered when a majority has synced it. With this delay,
@@ -319,7 +321,7 @@ impl Server {
     /// Refuses the requests of clients over UDP, except those for the state of the node. Call this before anything is
     /// awaited after the start. Without a key, it does not keep out a program that poses as a member.
     pub fn serve_members_only(&self) {
-        self.service.admission.serve_members_only();
+        self.service.admission.set_members_only(MembersOnly::Always);
     }
 
     /// Lets the tasks of `runtime` serve requests, apart from consensus. Call this before anything is awaited after the

@@ -85,6 +85,8 @@ pub(crate) fn run(port: u16, id: u16, count: u16, data: &Path) -> Command {
     let members: Vec<String> = (1..=count).map(|id| format!("{id}={}", address(port + id - 1))).collect();
     let mut command = kv_server(&["run", "--id", &id.to_string(), "--members", &members.join(","), "--data"]);
     command.arg(data);
+    // Tests set up users and read their results over UDP, without a key.
+    command.env("KV_MEMBERS_ONLY", "false");
     command
 }
 

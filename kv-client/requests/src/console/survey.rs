@@ -310,6 +310,8 @@ pub const REPAIRS: &str = "disk_repairs";
 pub const SCRUBBED_MS: &str = "scrubbed_ms";
 /// Counter that a node has if its HTTP port has no TLS.
 pub const HTTP_PLAIN: &str = "http_plain";
+/// Counter that a node has while its UDP port refuses clients without a key.
+pub const MEMBERS_ONLY: &str = "members_only";
 /// Counter that a node has while its disk is full.
 pub const DISK_FULL: &str = "disk_full";
 /// Counter with the time for which the audit file has been blocked, while it is.

@@ -18,7 +18,9 @@ use kv_client::api::{self, Learner, QuotaStatus, Role, Roster, Unreachable};
 use kv_client::calendar::rfc3339;
 use kv_client::shell::quote;
 use kv_client::survey::counter;
-use kv_client::survey::{Description, HTTP_PLAIN, Link, REPAIRS, SCRUBBED_MS, Survey, disk_problem};
+use kv_client::survey::{
+    Description, HTTP_PLAIN, Link, MEMBERS_ONLY, REPAIRS, SCRUBBED_MS, Survey, disk_problem,
+};
 use serde::Serialize;
 
 use self::attendance::{Attendance, Presence};
@@ -233,12 +235,13 @@ fn last_scrub(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     Some(format!("scrub: complete on {}, the oldest at {oldest}", share(ends.len(), asked)))
 }
 
-/// Returns a warning if users are on, but a node has no key file.
+/// Returns a warning if users are on, but a node serves UDP clients without a key.
 fn open_udp(asked: &[NodeAnswer<api::Status>]) -> Option<String> {
     let has_users = |status: &api::Status| counter(status, "auth_enabled") == Some(1);
     let warning = "WARNING: authentication is on, but UDP stays open: without a key file, every\n \
                    client that reaches a node over UDP is root. Start the nodes with --key-file";
-    answered(asked).any(|status| status.insecure && has_users(status)).then(|| warning.to_owned())
+    let is_open = |status: &api::Status| status.insecure && counter(status, MEMBERS_ONLY).is_none();
+    answered(asked).any(|status| is_open(status) && has_users(status)).then(|| warning.to_owned())
 }
 
 /// Returns a warning while the source of a forced switch may take writes.
@@ -738,6 +741,10 @@ mod tests {
             status.insecure = insecure;
             status.counters = vec![("auth_enabled".to_owned(), enabled)];
             assert_eq!(text(&nodes, &[], &Roster::default(), adding).contains("UDP stays open"), is_open);
+
+            let Ok(status) = &mut nodes[0].answer else { panic!("it answers") };
+            status.counters.push((MEMBERS_ONLY.to_owned(), 1));
+            assert!(!text(&nodes, &[], &Roster::default(), adding).contains("UDP stays open"));
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use kv_client::api::{Consistency, KvError, LeasesRequest, Standby};
+use kv_client::survey::MEMBERS_ONLY;
 use kv_client::{Client, Refusal};
 use serde::Serialize;
 use tokio::select;
@@ -46,7 +47,10 @@ async fn ready(context: &Context) -> Exit {
     loop {
         let left = deadline - context.runtime.now();
         let read = match read_revision(&context.client.with_timeout(left.min(TRY))).await {
-            Err(Refusal::Node(error)) if Standby::of(&error).is_some() => standby_revision(context).await,
+            Err(Refusal::Node(error)) if Standby::of(&error).is_some() => status_revision(context).await,
+            Err(Refusal::Node(KvError::Denied { .. })) if is_for_members_only(context).await => {
+                status_revision(context).await
+            }
             read => read,
         };
         match read {
@@ -83,9 +87,16 @@ async fn read_revision(client: &Client) -> Result<u64, Refusal> {
     }
 }
 
-/// Returns the revision of a standby or a fenced cluster that has a quorum. It must count as ready without its source,
-/// because that is when it is needed.
-async fn standby_revision(context: &Context) -> Result<u64, Refusal> {
+/// Returns whether a node refuses clients without a key. It still tells its status.
+async fn is_for_members_only(context: &Context) -> bool {
+    let asked = nodes::find(context, TRY).await;
+    let statuses = asked.iter().filter_map(|node| node.answer.as_ref().ok());
+    statuses.flat_map(|status| &status.counters).any(|(name, _)| name == MEMBERS_ONLY)
+}
+
+/// Returns the revision of a cluster that has a quorum, but does not serve the read. A standby or a fenced cluster must
+/// count as ready without its source, because that is when it is needed.
+async fn status_revision(context: &Context) -> Result<u64, Refusal> {
     let asked = nodes::find(context, TRY).await;
     let ready = asked.iter().filter_map(|node| node.answer.as_ref().ok()).filter(|status| status.ready);
     let revision = ready.map(|status| status.revision).max();

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
-use crate::cli::io::output::{note, print_json, print_line};
+use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
 
 /// Turn authentication on and off: whether clients without the cluster's key need a user
@@ -20,6 +20,8 @@ pub(crate) struct Auth {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Require a user from now on. The user root must exist, and have the role root
+    ///
+    /// Without a key file, this would lock kv-client out, so it is refused unless the nodes set members_only to false.
     Enable,
     /// Stop requiring a user. Users and roles are kept, users with a key keep their limits, and all tokens end
     Disable,
@@ -36,13 +38,7 @@ struct StatusObject {
 impl Auth {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         match self.verb {
-            Verb::Enable => {
-                let exit = change(AuthChange::Enable, "authentication is on", context).await;
-                if exit == Exit::Done {
-                    warn_if_open(context);
-                }
-                exit
-            }
+            Verb::Enable => change(AuthChange::Enable, "authentication is on", context).await,
             Verb::Disable => change(AuthChange::Disable, "authentication is off", context).await,
             Verb::Status => status(context).await.err().unwrap_or(Exit::Done),
         }
@@ -53,21 +49,9 @@ async fn status(context: &Context) -> Result<(), Exit> {
     let AuthAnswer::Status { enabled, revision } = ask(AuthQuestion::Status, context).await? else {
         return Err(foreign(context));
     };
-    if enabled {
-        warn_if_open(context);
-    }
     match context.format {
         Format::Json => print_json(&StatusObject { enabled, auth_rev: revision }),
         Format::Simple => print_line(if enabled { "authentication is on" } else { "authentication is off" }),
-    }
-}
-
-/// Says that users do not protect a cluster without a key file. A client without one reaches no other cluster.
-fn warn_if_open(context: &Context) {
-    if context.key_file.is_none() {
-        note(
-            "warning: UDP stays open: without a key file, every client that reaches a node over UDP is root. Users protect only the HTTP port; start the nodes with --key-file",
-        );
     }
 }
 

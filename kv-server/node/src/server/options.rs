@@ -18,6 +18,7 @@ use crate::machine::KvMachine;
 use crate::memory::Shares;
 use crate::replica::quotas::PrefixQuota;
 use crate::service::Service;
+use crate::service::admit::members_only::MembersOnly;
 use crate::service::users::tokens::TokenTtl;
 use crate::size::SizeConfig;
 
@@ -32,8 +33,8 @@ pub struct Options {
     pub size: Option<SizeConfig>,
     /// Name and URLs that the member publishes.
     pub profile: Option<Profile>,
-    /// The UDP port refuses clients, except for the state of the node.
-    pub members_only: bool,
+    /// Rule by which the UDP port refuses clients, except for the state of the node.
+    pub members_only: MembersOnly,
     /// The HTTP port demands a certificate or a token.
     pub is_port_guarded: bool,
     /// URL at which clients reach the HTTP port.
@@ -94,9 +95,7 @@ impl Options {
 
     /// Configures the service, which has no socket yet.
     pub(super) fn apply_to_service(&self, service: &Service) {
-        if self.members_only {
-            service.admission.serve_members_only();
-        }
+        service.admission.set_members_only(self.members_only);
         if self.is_port_guarded {
             service.admission.tell_port_guarded();
         }

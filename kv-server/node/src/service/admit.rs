@@ -7,7 +7,7 @@ pub(super) mod audit;
 mod busiest;
 mod key_shares;
 pub(super) mod labels;
-mod members_only;
+pub(crate) mod members_only;
 pub(super) mod operation;
 pub(crate) mod origin;
 pub(super) mod recent;
@@ -32,8 +32,8 @@ pub(crate) struct AdmissionState {
     node_id: u64,
     /// See [`ServiceConfig::requests_max`].
     requests_max: usize,
-    /// Set if the UDP port takes no requests of clients.
-    members_only: OnceLock<()>,
+    /// Not set if the UDP port serves all clients.
+    members_only: OnceLock<members_only::MembersOnly>,
     /// Set if the HTTP port demands a certificate or a token.
     guarded_port: OnceLock<()>,
     in_flight: AtomicUsize,

@@ -16,7 +16,7 @@ use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use kv_server::server::ServerConfig;
+use kv_server::server::{MembersOnly, ServerConfig};
 use kv_server::size::SizeConfig;
 use raft_node::config::{ROUND_TRIP_DEFAULT, Timers};
 use raft_node::offline::Founder;
@@ -135,9 +135,10 @@ pub(crate) struct RunArgs {
     /// Has no effect with --key-file.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) insecure: Option<String>,
-    /// Refuse clients at the UDP port, so that they must use the HTTP port
+    /// Refuse clients at the UDP port, so that they must use the HTTP port [default: true without a key if
+    /// authentication is on, or with a token or a client CA]
     ///
-    /// This does not replace a key.
+    /// This does not replace a key. With false and no key, every UDP client is root.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) members_only: Option<String>,
     /// TCP addresses of the HTTP port, for curl and etcd clients, as in 127.0.0.1:2379 [default: no HTTP port]
@@ -325,7 +326,7 @@ pub(crate) struct RunConfig {
     pub(crate) key_file: Option<PathBuf>,
     /// Keys in that file.
     pub(crate) keys: Option<ClusterKeys>,
-    pub(crate) members_only: bool,
+    pub(crate) members_only: MembersOnly,
     pub(crate) log: LogFilter,
     pub(crate) log_format: LogFormat,
     pub(crate) supervised: bool,
@@ -379,7 +380,11 @@ impl RunConfig {
         let insecure = settings.insecure.is_on()?;
         let key_file = settings.key_file.get()?;
         let keys = settings.key_file.checked(|file| ClusterKeys::read(&file))?;
-        let members_only = settings.members_only.is_on()?;
+        let members_only = match settings.members_only.get()? {
+            Some(true) => MembersOnly::Always,
+            None if keys.is_none() => MembersOnly::IfProtected,
+            Some(false) | None => MembersOnly::Never,
+        };
         let security = match (&keys, &settings.private_key) {
             (Some(keys), _) => keys.security(),
             (None, Some(key)) => Security::shared_key(key.clone()),

@@ -103,7 +103,7 @@ async fn users_and_their_rights_come_back_from_a_packed_snapshot() {
     assert_eq!(reported(&client, offline("verify", &file)).await["etcd"], expected);
     let data = folder.path().join("new");
     let notes = restore(&client, port, &file, &data).await["notes"].to_string();
-    assert!(notes.contains("UDP port is open to everyone"), "{notes}");
+    assert!(notes.contains("only the HTTP port serves clients"), "{notes}");
 
     let _node = start(&client, port, &data).await;
     let alice = log_in(&client, port, "alice", "alice's").await.unwrap();

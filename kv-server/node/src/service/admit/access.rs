@@ -290,7 +290,7 @@ pub(crate) fn put_key(op: &WriteOp) -> Option<Bytes> {
 /// more, until the node stops. It also notices when the cluster becomes a standby, which saves idle nodes a timer.
 pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, peer: Peer) {
     let runtime = &service.runtime;
-    let super::AdmissionState { auth_changed: changed, members_only, .. } = &service.admission;
+    let changed = &service.admission.auth_changed;
     let mut was_on = false;
     let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
@@ -301,7 +301,7 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
         // The node notices a failed disk by itself.
         let (is_on, revision) = node.look(|rows, _| (auth::is_on(rows), revision(rows).unwrap_or_default()));
         if is_on && !was_on && (!peer.security().is_encrypted() || peer.security().accepts_plain()) {
-            warn_of_open_port(members_only.get().is_some());
+            warn_of_open_port(service.admission.refuses_keyless(service.running()));
         }
         was_on = is_on;
         let present = Some((is_on, revision, runtime.wall_ms() / REMINDER_MS));
@@ -327,8 +327,8 @@ fn warn_of_open_port(is_for_members: bool) {
         );
     } else {
         tracing::warn!(
-            "authentication is on, but UDP stays open: without a key file, every client that reaches this node over \
-             UDP is root. Users protect only the HTTP port; start the nodes with --key-file"
+            "authentication is on, but UDP stays open: with members_only set to false and no key file, every client \
+             that reaches this node over UDP is root"
         );
     }
 }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use futures_util::future::BoxFuture;
-use kv_client_protocol::api::{AuthError, Caller, Credentials, KvError, Login};
+use kv_client_protocol::api::{AuthChange, AuthError, Caller, Credentials, KvError, Login};
 use kv_port::Error;
 use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::rpc::Ctx;
@@ -95,6 +95,7 @@ impl Service {
             }
         };
         let decided = decided.and_then(|(running, access)| {
+            self.check_port(origin, &operation)?;
             running.check_standby(&operation)?;
             running.check_majority(&operation)?;
             Ok((running, access))
@@ -199,7 +200,7 @@ impl Service {
         // etcd's API has no such request, so a cluster that runs as etcd takes it here.
         if !matches!(operation, Operation::Follow { .. }) {
             self.check_sender(ctx)?;
-        } else if self.admission.is_unproven(ctx) {
+        } else if ctx.identity == Identity::None {
             // Boxed because it is large, and few requests need it.
             return Box::pin(self.login_for_follow(ctx)).await;
         }
@@ -211,12 +212,15 @@ impl Service {
         login.ok_or_else(|| Error::denied("the key belongs to no user"))
     }
 
-    /// Returns the client of an unproven call of `follow`. Its rights are not checked yet. A client or an address that the
-    /// call only names does not count.
+    /// Returns the client of a call of `follow` without a key. Its rights are not checked yet. At a port for members only, a
+    /// client or an address that the call only names does not count.
     pub(crate) async fn login_for_follow(&self, ctx: &Ctx) -> Result<Login, Error> {
         let running = self.running.wait().await;
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
         running.require_data(&self.runtime, deadline).await?;
+        if !self.admission.is_unproven(ctx, running) {
+            return Ok(login_of(ctx));
+        }
 
         if let Some(credentials) = Credentials::of_call(ctx) {
             let login = match self.logins().log_in(running, credentials, ctx.address.ip(), deadline).await {
@@ -235,7 +239,18 @@ impl Service {
 
     /// Checks that the UDP port serves the sender of a call.
     pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
-        self.admission.check_sender(ctx, self.cluster.http_url.get())
+        self.admission.check_sender(ctx, self.running.get(), self.cluster.http_url.get())
+    }
+
+    /// Checks that the UDP port serves the sender of an authorized request, both before and after it takes effect.
+    fn check_port(&self, origin: Origin<'_>, operation: &Operation<'_>) -> Result<(), KvError> {
+        let Origin::Call(ctx) = origin else { return Ok(()) };
+        match operation {
+            Operation::Follow { .. } => Ok(()),
+            Operation::AuthChange(AuthChange::Enable) => self.admission.check_enabler(ctx),
+            // The request may have waited for the node's data, which says that authentication is on.
+            _ => self.check_sender(ctx),
+        }
     }
 }
 

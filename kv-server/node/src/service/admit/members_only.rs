@@ -1,5 +1,8 @@
 //! UDP port that takes no requests of clients (the setting `members_only`).
 //!
+//! Without a key, every client of that port is root. Unless the operator says otherwise, it therefore refuses such
+//! clients as soon as anything else asks them for credentials.
+//!
 //! Nodes make some requests of clients themselves: they forward writes, replace lost members, and serve flows at their
 //! HTTP port. All sockets of a node therefore carry a label in their client id. The label is no secret. It keeps client
 //! programs from bypassing users and certificates, but only a key keeps out a program that poses as a member.
@@ -16,11 +19,24 @@ use super::AdmissionState;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::service::Running;
 
+/// Rule by which the UDP port refuses clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MembersOnly {
+    /// It serves all that reach it.
+    #[default]
+    Never,
+    /// It refuses those without a key while authentication is on, or if the HTTP port demands a certificate or a token.
+    IfProtected,
+    /// It refuses all.
+    Always,
+}
+
 impl AdmissionState {
-    /// Refuses the requests of clients over UDP from now on.
-    pub(crate) fn serve_members_only(&self) {
-        // This may be called twice.
-        let _ = self.members_only.set(());
+    /// Sets the rule of the UDP port. Only the first call with another rule than the default has an effect.
+    pub(crate) fn set_members_only(&self, rule: MembersOnly) {
+        if rule != MembersOnly::Never {
+            let _ = self.members_only.set(rule);
+        }
     }
 
     /// Notes that the HTTP port demands a certificate or a token.
@@ -29,25 +45,61 @@ impl AdmissionState {
         let _ = self.guarded_port.set(());
     }
 
+    fn members_only(&self) -> MembersOnly {
+        self.members_only.get().copied().unwrap_or_default()
+    }
+
+    /// Returns whether the UDP port refuses clients without a key, as far as this node knows.
+    pub(crate) fn refuses_keyless(&self, running: Option<&Running>) -> bool {
+        match self.members_only() {
+            MembersOnly::Never => false,
+            MembersOnly::IfProtected => {
+                self.guarded_port.get().is_some() || running.is_some_and(Running::requires_users)
+            }
+            MembersOnly::Always => true,
+        }
+    }
+
     /// Returns whether a call has come to a port for members only, without any key.
-    pub(crate) fn is_unproven(&self, ctx: &Ctx) -> bool {
-        self.members_only.get().is_some() && !matches!(ctx.identity, Identity::SharedKey | Identity::Node(_))
+    pub(crate) fn is_unproven(&self, ctx: &Ctx, running: &Running) -> bool {
+        ctx.identity == Identity::None && self.refuses_keyless(Some(running))
     }
 
     /// Checks that the UDP port serves the sender of a call. A refusal names `http_url` as the alternative.
-    pub(crate) fn check_sender(&self, ctx: &Ctx, http_url: Option<&String>) -> Result<(), KvError> {
-        // The key of a user proves that its holder is no member, whatever it claims.
-        let is_member =
-            ctx.client_id >> 64 == u128::from(MEMBER_LABEL) && !matches!(ctx.identity, Identity::Node(_));
-        if self.members_only.get().is_none() || is_member {
+    pub(crate) fn check_sender(
+        &self,
+        ctx: &Ctx,
+        running: Option<&Running>,
+        http_url: Option<&String>,
+    ) -> Result<(), KvError> {
+        let is_implied = self.members_only() == MembersOnly::IfProtected;
+        let is_exempt = is_member(ctx) || is_implied && ctx.identity != Identity::None;
+        if is_exempt || !self.refuses_keyless(running) {
             return Ok(());
         }
-        let reason = match http_url {
+
+        let mut reason = match http_url {
             Some(url) => {
                 format!("this UDP port is for members only: use etcdctl or another etcd client with {url}")
             }
             None => "this UDP port is for members only: use the HTTP port of another member".to_owned(),
         };
+        if is_implied {
+            reason += &format!(". Clients need credentials, and UDP has none without a key: {WAYS_OUT}");
+        }
+        Err(KvError::Denied { reason })
+    }
+
+    /// Checks that the sender of a call is still served once it has turned authentication on.
+    pub(super) fn check_enabler(&self, ctx: &Ctx) -> Result<(), KvError> {
+        if self.members_only() != MembersOnly::IfProtected || ctx.identity != Identity::None || is_member(ctx)
+        {
+            return Ok(());
+        }
+        let reason = format!(
+            "authentication would lock this client out, because UDP has no credentials without a key: {WAYS_OUT}. \
+             To use only the HTTP port from now on, run `etcdctl auth enable` there"
+        );
         Err(KvError::Denied { reason })
     }
 
@@ -68,3 +120,12 @@ impl AdmissionState {
         Ok(())
     }
 }
+
+fn is_member(ctx: &Ctx) -> bool {
+    // The key of a user proves that its holder is no member, whatever it claims.
+    ctx.client_id >> 64 == u128::from(MEMBER_LABEL) && !matches!(ctx.identity, Identity::Node(_))
+}
+
+/// Advice for a client that [`MembersOnly::IfProtected`] keeps out.
+const WAYS_OUT: &str = "give the nodes and their clients a --key-file (kv-server keygen), or start the nodes with \
+                        --members-only=false, which makes every UDP client root";

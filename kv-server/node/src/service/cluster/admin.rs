@@ -60,6 +60,7 @@ pub(crate) fn status(
     counters.extend(plain_url.map(|_| (survey::HTTP_PLAIN.to_owned(), 1)));
     counters.extend(running.follow.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(running.requires_users())));
+    counters.extend(admission.refuses_keyless(Some(running)).then(|| (survey::MEMBERS_ONLY.to_owned(), 1)));
     counters.extend(transport_counters(&running.peer.counters()));
     counters.extend(cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
     let brief = brief_status(cluster, runtime, running);

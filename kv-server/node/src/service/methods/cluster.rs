@@ -204,10 +204,12 @@ impl Service {
 
     /// Checks that this node may show its data to a follower, and obey its fence.
     async fn admit_follower(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
-        if self.admission.is_unproven(ctx) {
-            return self.admit(ctx, Operation::Follow { replaces: false }).await.map(drop);
+        // The data says whether authentication is on.
+        running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?;
+        if self.admission.is_unproven(ctx, running) {
+            self.admit(ctx, Operation::Follow { replaces: false }).await?;
         }
-        Ok(running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?)
+        Ok(())
     }
 
     /// Checks that a client of the port may make the requests of operators.

@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use kv_client::api::{CloseRequest, KvClient, OpenRequest};
+use kv_client::api::{CloseRequest, KvClient, KvError, OpenRequest};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
+use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 
@@ -28,11 +29,20 @@ pub(super) async fn first_write(
     'asking: loop {
         for node in &nodes {
             // All attempts have the same nonce: they open one session, however many of them are committed.
-            if let Ok(opened) = node.open_session(OpenRequest { nonce }).timeout(ANSWER).once().await {
-                let close = CloseRequest { cluster: opened.cluster, session: opened.session };
-                // If this request is lost, the session expires.
-                let _ = node.close_session(close).timeout(ANSWER).await;
-                break 'asking;
+            match node.open_session(OpenRequest { nonce }).timeout(ANSWER).once().await {
+                Ok(opened) => {
+                    let close = CloseRequest { cluster: opened.cluster, session: opened.session };
+                    // If this request is lost, the session expires.
+                    let _ = node.close_session(close).timeout(ANSWER).await;
+                    break 'asking;
+                }
+                // With authentication and without a key, the port is for members only, and tells only its status.
+                Err(CallError::Method(KvError::Denied { .. })) => {
+                    if node.status().timeout(ANSWER).await.is_ok_and(|status| status.ready) {
+                        break 'asking;
+                    }
+                }
+                Err(_) => {}
             }
         }
         runtime.sleep(PAUSE).await;

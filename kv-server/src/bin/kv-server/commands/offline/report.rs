@@ -247,7 +247,7 @@ pub(super) fn import_notes(snapshot: &Snapshot, has_key_file: bool) -> Vec<Strin
     let mut notes = snapshot.notes.clone();
     if snapshot.users.is_on() && !has_key_file {
         let advice =
-            "authentication is on, but the UDP port is open to everyone unless the nodes run with --key-file";
+            "authentication is on, so only the HTTP port serves clients unless the nodes run with --key-file";
         notes.push(advice.to_owned());
     }
     notes

@@ -1,0 +1,23 @@
+"""A cluster with users, but without a key (docs/reference/security.md)."""
+
+import urllib.request
+
+import pytest
+from rig import PATIENCE, Cluster, Rig, eventually
+
+
+@pytest.mark.gate
+def test_users_keep_kv_client_out_and_health_checks_work(rig: Rig) -> None:
+    cluster = Cluster(rig, options={"members-only": None}).up()
+    cluster.kv("user", "add", "root", "--no-password")
+    cluster.kv("user", "grant-role", "root", "root")
+    cluster.kv("auth", "enable", code=7, says="would lock this client out")
+    cluster.kv("put", "a", "1")
+
+    urllib.request.urlopen(f"{cluster.url(1)}/v3/auth/enable", b"{}", PATIENCE).close()
+    for address in cluster.addresses.values():
+        read = ("get", "a", f"--endpoints={address}")
+        eventually("a closed port", lambda read=read: cluster.kv(*read, code=7, says="--members-only=false"))
+    cluster.kv("wait", says="ready at revision")
+    cluster.kv("health", "--member")
+    assert not eventually("a healthy cluster", lambda: cluster.kv("status", "--check")).says("UDP stays open")
