@@ -26,7 +26,7 @@ x-settings: &settings
   # For curl, browsers and etcd's clients. The port has neither TLS nor a token: every program on this machine and
   # every container in the network `cluster` can read and write all keys.
   KV_HTTP: 0.0.0.0:7380
-  KV_HTTP_INSECURE: "true"
+  KV_HTTP_INSECURE: without-key
   # The member list has 127.0.0.1 for clients on this machine, and the nodes' names for containers.
   KV_HTTP_SPLIT_HORIZON: "true"
   # A node that has lost its volume rejoins by itself, once the other two are up.
@@ -35,8 +35,8 @@ x-settings: &settings
   KV_ENABLE_FAULTS: "${KV_ENABLE_FAULTS:-false}"
   # Packets are not encrypted without a key; a node listens on more than loopback only when told that this is accepted.
   KV_INSECURE: "true"
-  # A key protects the UDP traffic of the nodes and kv-client. The HTTP port stays open: the guide says how to close it.
-  # Make the key, uncomment KV_KEY_FILE, and start again with `docker compose up -d`:
+  # A key protects the UDP traffic of the nodes and kv-client. With a key, a node refuses to start while its HTTP port is open to all.
+  # Make the key, uncomment KV_KEY_FILE, set KV_HTTP to "" or give it TLS and a token, and run `docker compose up -d` again:
   #   docker compose run --rm --entrypoint /kv-server cli keygen --out /keys/cluster
   # KV_KEY_FILE: /keys/cluster
 

@@ -181,6 +181,8 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) http_client_ca: Option<String>,
     /// Allow an HTTP port on addresses other than loopback without TLS, or without token and client certificates
+    ///
+    /// With `without-key`, this applies only while the node has no --key-file.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) http_insecure: Option<String>,
     /// While users are on, check logins as etcd does since 3.6.9 [default: false; true under etcd's flags]

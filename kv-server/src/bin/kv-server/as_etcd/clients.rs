@@ -12,6 +12,7 @@ use super::url::{Listener, Url, unix_url};
 use crate::config::settings::{ConfigError, Setting};
 use crate::config::typed::NodeSettings;
 use crate::config::urls::{ClientUrl, ListenUrl};
+use crate::config::values::HttpInsecure;
 use crate::config::values::path_of;
 use crate::credentials::client_ca::read_revoked;
 
@@ -60,7 +61,7 @@ pub(super) fn translate(
     settings.http = given.setting(flag, clients.tcp_urls());
     settings.http_advertise = given.setting("advertise-client-urls", Some(advertised.clone()));
     // etcd serves on any address without TLS or credentials.
-    settings.http_insecure = given.setting(flag, Some(true));
+    settings.http_insecure = given.setting(flag, Some(HttpInsecure::Yes));
     settings.etcd_port.is_strict = true;
 
     let mut metrics = Listeners::default();

@@ -14,7 +14,7 @@ use super::etcd_port::EtcdPort;
 use super::settings::{ConfigError, Label};
 use super::typed::NodeSettings;
 use super::urls::{self, ClientUrl};
-use super::values::member_address;
+use super::values::{HttpInsecure, member_address};
 use crate::credentials::certificate::Files;
 use crate::credentials::client_ca::ClientCa;
 use crate::credentials::text_file::{self, Content};
@@ -110,8 +110,8 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
         return Err(settings.http_client_ca.error("needs --http-tls-cert and --http-tls-key"));
     }
     config.client_authorities = client_ca.as_ref().map(|file| Arc::clone(&file.authorities));
-    if !settings.http_insecure.is_on()? {
-        check_protection(&config, &clients).map_err(|problem| settings.http.error(&problem))?;
+    if let Err(problem) = check_protection(&config, &clients) {
+        check_insecure(settings, &problem)?;
     }
     if let Some(interval) = settings.http_progress_interval.checked(progress_interval)? {
         config.progress_interval = interval;
@@ -154,9 +154,23 @@ fn check_protection(config: &kv_http::Config, clients: &[Address]) -> Result<(),
                   --http-client-ca"
                 .to_owned(),
         };
-        return Err(format!("{problem}, or add --http-insecure if the network is trusted"));
+        return Err(problem);
     }
     Ok(())
+}
+
+/// Checks that the operator accepts a port with this lack of protection.
+fn check_insecure(settings: &NodeSettings, problem: &str) -> Result<(), ConfigError> {
+    let problem = match settings.http_insecure.get()?.unwrap_or(HttpInsecure::No) {
+        HttpInsecure::Yes => return Ok(()),
+        HttpInsecure::WithoutKey if !settings.key_file.is_set() => return Ok(()),
+        HttpInsecure::WithoutKey => format!(
+            "{problem}, because the key protects only UDP. Or close the port with an empty KV_HTTP, or accept the \
+             risk with KV_HTTP_INSECURE=true"
+        ),
+        HttpInsecure::No => format!("{problem}, or add --http-insecure if the network is trusted"),
+    };
+    Err(settings.http.error(&problem))
 }
 
 /// Checks the URLs for clients, and returns them as the member publishes them.
@@ -202,6 +216,9 @@ mod tests {
     use std::fs::{self, Permissions};
     use std::os::unix::fs::PermissionsExt;
 
+    use rpc_core::driver::key_file;
+    use rpc_core::security::SharedKey;
+
     use crate::config::{RunArgs, RunConfig};
 
     const CERTIFICATE: &str = include_str!("../../../../http/src/tests/localhost.pem");
@@ -243,6 +260,30 @@ mod tests {
         });
         let error = typed.unwrap_err().to_string();
         assert!(error.ends_with("(from --http-insecure) has no effect without --http IP:PORT"), "{error}");
+    }
+
+    #[test]
+    fn a_key_does_not_leave_the_port_of_compose_open() {
+        let compose = include_str!("../../../../../docker-compose.yml");
+        let setting = |name: &'static str| {
+            let value = compose.lines().find_map(|line| line.trim().strip_prefix(name)?.strip_prefix(": "));
+            (name, value.unwrap().trim_matches('"'))
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("key");
+        key_file::write(&file, &SharedKey::new([7; 32])).unwrap();
+        let key = ("KV_KEY_FILE", file.to_str().unwrap());
+        let load_with = |changes: &[(&str, &str)]| {
+            load(&[changes, &["KV_HTTP", "KV_HTTP_INSECURE"].map(setting)].concat())
+        };
+        let url = ("KV_HTTP_ADVERTISE", "http://node1:7380");
+
+        assert!(load_with(&[url]).unwrap().is_some());
+        let error = load_with(&[url, key]).map(drop).unwrap_err();
+        assert!(error.contains("the key protects only UDP"), "{error}");
+        for way_out in [("KV_HTTP", ""), ("KV_HTTP", "127.0.0.1:7380"), ("KV_HTTP_INSECURE", "true")] {
+            load_with(&[url, key, way_out]).unwrap();
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use rpc_core::security::SharedKey;
 use super::log::LogFormat;
 use super::settings::{ConfigError, Setting, Settings};
 use super::urls::{self, ClientUrl, ListenUrl};
-use super::values::{self, Location, MemberList, boolean};
+use super::values::{self, HttpInsecure, Location, MemberList, boolean};
 use super::{RunArgs, log, memory, threads};
 
 /// Declares each setting with its type and the parser of its text. `in` names the group of [`RunArgs`] that has its
@@ -110,7 +110,7 @@ settings! {
     http_tls_cert: PathBuf = path,
     http_tls_key: PathBuf = path,
     http_client_ca: PathBuf = path,
-    http_insecure: bool = boolean,
+    http_insecure: HttpInsecure = HttpInsecure::parse,
     http_split_horizon: bool = boolean,
     strict_auth: bool = boolean,
     http_progress_interval: Duration = values::duration,

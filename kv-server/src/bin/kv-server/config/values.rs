@@ -160,6 +160,26 @@ pub(super) fn boolean(text: &str) -> anyhow::Result<bool> {
     }
 }
 
+/// Value of `http_insecure`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HttpInsecure {
+    No,
+    /// Only while the node has no key file, so that adding one cannot leave the HTTP port open unnoticed.
+    WithoutKey,
+    Yes,
+}
+
+impl HttpInsecure {
+    pub(super) fn parse(text: &str) -> anyhow::Result<Self> {
+        match boolean(text) {
+            Ok(true) => Ok(Self::Yes),
+            Ok(false) => Ok(Self::No),
+            Err(_) if text.trim() == "without-key" => Ok(Self::WithoutKey),
+            Err(_) => Err(anyhow!("must be true, false or without-key")),
+        }
+    }
+}
+
 /// Parses a path. Expands `~/` to the home folder, because there may be no shell that does so.
 pub(crate) fn path_of(text: &str, home: Option<&str>) -> anyhow::Result<PathBuf> {
     match text.strip_prefix('~') {
