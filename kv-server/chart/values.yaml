@@ -28,7 +28,7 @@ tls:
   # Further DNS names of the servers' certificate, such as that of a load balancer.
   extraNames: []
 
-# Further settings of `kv-server run`, as in `history_size: 256MiB`. A new installation has `strict_auth: true`.
+# Further settings of `kv-server run`, as in `history_size: 256MiB`.
 settings: {}
 
 # Limits below prefixes, as in `app/: {keys: 100000, bytes: 500MiB}`. The prefix "" is the whole store.

@@ -72,12 +72,6 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{/* "true" if the release has the strict checks of logins by default. An upgrade keeps what the installation had. */}}
-{{- define "kv.isStrict" -}}
-{{- $kept := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-size" (include "kv.name" .)) -}}
-{{ or .Release.IsInstall (eq (dig "data" "strictAuth" "" $kept) "true") }}
-{{- end }}
-
 {{/* Fields that all containers of the chart share. */}}
 {{- define "kv.container" -}}
 image: {{ include "kv.image" . | quote }}

@@ -11,7 +11,6 @@ metadata:
   labels: {{- include "kv.labels" . | nindent 4 }}
 data:
   size: {{ quote .Values.replicas }}
-  strictAuth: {{ include "kv.isStrict" . | quote }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -111,9 +110,6 @@ spec:
             {{- end }}
             {{- if (.Values.backup).caSecret }}
             - {name: SSL_CERT_FILE, value: /backup-ca/ca.crt}
-            {{- end }}
-            {{- if and (eq (include "kv.isStrict" .) "true") (not (hasKey (.Values.settings | default dict) "strict_auth")) }}
-            - {name: KV_STRICT_AUTH, value: "true"}
             {{- end }}
             {{- range $setting, $value := .Values.settings }}
             {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}

@@ -28,7 +28,7 @@ pub struct Config {
     #[doc(hidden)]
     pub unix_addresses: Vec<UnixAddress>,
     /// While authentication is on, the members and the status need a user, and the list of leases needs the right to read
-    /// their keys, as since etcd 3.6.9. Default: false.
+    /// their keys, as since etcd 3.6.9. Default: true.
     #[doc(hidden)]
     pub strict_auth: bool,
     /// The member list has only loopback URLs for clients that have dialled a loopback address, and only the other URLs
@@ -158,7 +158,7 @@ impl Config {
             listen,
             addresses: Vec::new(),
             unix_addresses: Vec::new(),
-            strict_auth: false,
+            strict_auth: true,
             split_horizon: false,
             token: None,
             hosts: Vec::new(),

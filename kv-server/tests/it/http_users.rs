@@ -10,8 +10,7 @@ use crate::support::process::{Client, address, free_ports, single};
 #[tokio::test]
 async fn each_method_of_etcd_refuses_a_stranger_unless_it_is_listed_as_open() {
     // They change nothing, and show no stored key, value or user.
-    const OPEN: [&str; 5] =
-        ["auth/authenticate", "cluster/member/list", "health/check", "health/watch", "maintenance/status"];
+    const OPEN: [&str; 3] = ["auth/authenticate", "health/check", "health/watch"];
     let client = Client::start();
     let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
     let _node = single(port, folder.path()).args(["--http", &address(port).to_string()]).spawn().unwrap();

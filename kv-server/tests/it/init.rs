@@ -218,7 +218,6 @@ async fn a_new_machine_joins_with_the_settings_of_the_others_and_an_unused_id() 
         "id = 4",
         "name = \"d\"",
         "join = true",
-        "strict_auth = true",
         "replace_lost = true",
         "history_age = \"7d\"",
         "http_advertise = \"https://d:8443\"",

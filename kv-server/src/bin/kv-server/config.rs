@@ -185,10 +185,10 @@ pub(crate) struct RunArgs {
     /// With `without-key`, this applies only while the node has no --key-file.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) http_insecure: Option<String>,
-    /// While users are on, check logins as etcd does since 3.6.9 [default: false; true under etcd's flags]
+    /// While users are on, check logins as etcd does since 3.6.9 [default: true]
     ///
     /// etcd's API then shows the members and the status only after a login, and the leases only to a user who may
-    /// read their keys. `init` and a new installation of the Helm chart set it.
+    /// read their keys. Older versions of Patroni need false.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) strict_auth: Option<String>,
     /// Time between two progress notifications for an idle watch that asks for them, from 100ms to 24h [default: 5s]

@@ -62,7 +62,6 @@ pub(super) fn translate(
     settings.http_advertise = given.setting("advertise-client-urls", Some(advertised.clone()));
     // etcd serves on any address without TLS or credentials.
     settings.http_insecure = given.setting(flag, Some(HttpInsecure::Yes));
-    settings.etcd_port.is_strict = true;
 
     let mut metrics = Listeners::default();
     metrics.add(given, "listen-metrics-urls")?;

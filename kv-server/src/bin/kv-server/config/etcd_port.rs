@@ -15,6 +15,4 @@ pub(crate) struct EtcdPort {
     pub(crate) restrictions: Restrictions,
     /// File that has the revoked ones.
     pub(crate) revocations: Option<PathBuf>,
-    /// Default of `strict_auth`.
-    pub(crate) is_strict: bool,
 }

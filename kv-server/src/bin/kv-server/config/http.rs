@@ -88,7 +88,7 @@ pub(crate) fn validate(settings: &NodeSettings) -> Result<Option<HttpConfig>, Co
     config.max_request_bytes =
         settings.max_request_bytes.checked(request_size)?.unwrap_or(config.max_request_bytes);
     config.token = settings.http_token_file.checked(|file| token(&file))?;
-    config.strict_auth = settings.strict_auth.get()?.unwrap_or(settings.etcd_port.is_strict);
+    config.strict_auth = settings.strict_auth.get()?.unwrap_or(config.strict_auth);
 
     let key_content = if settings.etcd_port.is_key_shared { Content::Public } else { Content::Secret };
     let certificate = settings.http_tls_cert.get()?;

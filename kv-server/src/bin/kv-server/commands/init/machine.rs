@@ -198,9 +198,6 @@ impl Members {
         }
         if self.inherited.is_none() {
             text += "\n\
-                     # While users are on, members and status need a login. Old clients of etcd may need `false`.\n\
-                     strict_auth = true\n\
-                     \n\
                      # A member whose data is lost or damaged copies it from the others, if they are a quorum.\n\
                      replace_lost = true\n";
         }
