@@ -180,6 +180,11 @@ async fn a_bad_configuration_is_one_sentence_and_exit_2() {
         client.refused(command, 2, &[expected]).await;
     }
     assert_eq!(client.failure(kv_server(&["run", "--no-such-flag"])).await.0, 2);
+
+    let mut misspelt = kv_server(&["run", "--check", "--id=1", "--members=1=127.0.0.1:7301", "--data=none"]);
+    misspelt.env("KV_KEYFILE", "key").env("KV_PORT", "tcp://10.0.0.1:2379");
+    let (code, said) = client.failure(misspelt).await;
+    assert!(code == 2 && said.contains("KV_KEYFILE is no setting: use KV_KEY_FILE"), "{said}");
 }
 
 #[tokio::test]

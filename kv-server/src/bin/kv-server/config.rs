@@ -3,8 +3,8 @@
 //!
 //! Every setting has one name: `--enable-faults` on the command line, `KV_ENABLE_FAULTS` in the environment,
 //! `enable_faults` in the TOML file. All three provide text for the same parser, so a mistake causes the same
-//! error message everywhere. Other `KV_*` variables are ignored: some belong to the client, and container
-//! systems add their own.
+//! error message everywhere. Other `KV_*` variables are ignored, unless `misspelt` refuses them: some belong to
+//! the client, and container systems add their own.
 //!
 //! `settings` collects the texts, and `typed` parses each of them once into [`NodeSettings`]. etcd's flags supply
 //! typed values to the same struct. [`RunConfig::new`] validates it, whatever its sources were.
@@ -44,6 +44,7 @@ pub(crate) mod http;
 pub(crate) mod log;
 mod members;
 pub(crate) mod memory;
+pub(crate) mod misspelt;
 mod profile;
 pub(crate) mod quotas;
 pub(crate) mod settings;
@@ -347,9 +348,10 @@ pub(crate) struct LogFilter {
 }
 
 impl RunConfig {
-    /// Returns the environment variables of a node, except for that of the log filter.
+    /// Returns the environment variables that a node reads or refuses, except for that of the log filter.
     pub(crate) fn environment() -> impl Iterator<Item = String> {
-        typed::NAMES.iter().copied().filter(|name| *name != "log").chain(["config"]).map(variable_name)
+        let names = typed::NAMES.iter().copied().filter(|name| *name != "log").chain(["config"]);
+        names.map(variable_name).chain(misspelt::in_environment())
     }
 
     /// Combines the settings from all sources, as [`NodeSettings::fill`] does, and validates them.
@@ -357,7 +359,10 @@ impl RunConfig {
         args: RunArgs,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        Self::new(&NodeSettings::default().fill(args, &environment)?)
+        let settings = NodeSettings::default().fill(args, &environment)?;
+        // `environment` cannot list its variables.
+        misspelt::check(&settings, misspelt::in_environment().filter(|name| environment(name).is_some()))?;
+        Self::new(&settings)
     }
 
     /// Validates the settings, applies the defaults, and reads the files of keys and certificates.

@@ -21,7 +21,7 @@ use super::{clients, self_signed, tuning};
 use crate::config::log::LogFormat;
 use crate::config::settings::ConfigError;
 use crate::config::typed::NodeSettings;
-use crate::config::{RunArgs, RunConfig, log};
+use crate::config::{RunArgs, RunConfig, log, misspelt};
 use crate::node::data_folder;
 use crate::node::etcd_member::EtcdMember;
 use crate::node::run::{self, Launch};
@@ -88,6 +88,8 @@ impl Plan {
         let quota = tuning::quota(given)?;
 
         let mut settings = settings.fill(RunArgs::default(), &variable)?;
+        let set = variables.iter().filter(|(_, value)| !value.trim().is_empty());
+        misspelt::check(&settings, set.map(|(name, _)| name.clone()))?;
         let mut config = RunConfig::new(&settings)?;
         if protection.make_key(given, &data, &mut settings)? {
             config = RunConfig::new(&settings)?;
