@@ -97,7 +97,7 @@ fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
         assert_eq!(cluster.server(1).node().level(), 6);
 
         cluster.start(3).await;
-        cluster.eventually("the switch", async || (levels(&cluster) == [10; 3]).then_some(())).await;
+        cluster.eventually("the switch", async || (levels(&cluster) == [11; 3]).then_some(())).await;
         assert_eq!(put(&cluster, "k", "2").await, before + 1, "a store keeps its revisions");
     });
 }
@@ -114,7 +114,7 @@ fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
         cluster.wipe(3);
         cluster.start_holding(3, Some(6)).await;
         change(&cluster, MemberChange::Replace { old: 3, address: None }).await;
-        assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [10; 3]));
+        assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [11; 3]));
     });
 }
 

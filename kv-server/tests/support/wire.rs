@@ -33,7 +33,7 @@ pub(crate) mod http_client;
 
 /// Format level at which the nodes hold their cluster, and the level that must be in force then. At level 6, the port
 /// translates etcd's transactions.
-const LEVELS: [(Option<u8>, u8); 2] = [(None, 10), (Some(6), 6)];
+const LEVELS: [(Option<u8>, u8); 2] = [(None, 11), (Some(6), 6)];
 /// Revision at the start of a test. That of a new cluster depends on its level.
 const START_REVISION: u64 = 10;
 /// Node that waits to be added, if a test starts it.

@@ -16,7 +16,8 @@
 ///   keys leave the history in smaller steps.
 /// - Level 9: sequences may have stamps. Witnesses confirm the leader for reads.
 /// - Level 10: one entry can advance the cluster clock by any time.
-pub(crate) const LEVEL: u8 = 10;
+/// - Level 11: the history keeps the changes of its newest revision.
+pub(crate) const LEVEL: u8 = 11;
 
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
