@@ -744,6 +744,16 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.host.pin_at(revision)
     }
 
+    /// Pins the changes after a revision, for a reader that can do without the state at that revision
+    /// ([`Pin::has_state`]). The pin is at the next revision if that has changed nothing. Must not be called inside a read.
+    ///
+    /// # Errors
+    /// Fails if some of the changes are not known.
+    #[doc(hidden)]
+    pub fn pin_changes_after(&self, revision: u64) -> Result<Pin, Compacted> {
+        self.lifecycle.host.pin_changes_after(revision)
+    }
+
     /// As [`Node::look`], with a history that reaches back to `pin` at least.
     ///
     /// # Errors

@@ -42,6 +42,7 @@ mod middleboxes;
 mod operations;
 mod peer_port;
 mod port;
+mod quiet_history;
 mod readiness;
 mod releases;
 mod run;

@@ -94,6 +94,13 @@ pub(crate) struct Timeline {
     /// Size that an operator has ordered for the cluster. Since format level 7.
     #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
     pub(crate) size: Option<ClusterSize>,
+    /// Revision whose changes have a row of their own, because it has left the history as the newest one. Since format
+    /// level 11.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kept_changes: Option<u64>,
+    /// Revision to which a restore has skipped. It has no changes. Since format level 11.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restored_revision: Option<u64>,
 }
 
 fn is_zero(number: &u64) -> bool {

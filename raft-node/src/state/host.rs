@@ -309,6 +309,31 @@ impl<S: StateMachine> Host<S> {
         Ok(replica.pinned.pins.add(revision))
     }
 
+    /// Pins the changes after a revision. Unlike [`Host::pin_at`], it does without the state at that revision if only
+    /// the changes of the next one are known. If that one has none, the pin is at the next revision.
+    pub(crate) fn pin_changes_after(&self, revision: u64) -> Result<Pin, Compacted> {
+        let replica = self.core.replica();
+        let pins = &replica.pinned.pins;
+        let view = View::of(&replica);
+        let begin = view.next_kept(revision);
+        if begin == revision {
+            return Ok(pins.add(revision));
+        }
+        if begin != revision + 1 {
+            return Err(Compacted { begin });
+        }
+
+        // The revision after a gap has changed nothing. If a restore has dropped the history, only the head shows the gap.
+        let restored = replica.head.timeline.and_then(|timeline| timeline.restored_revision);
+        if revision >= view.span().oldest || restored == Some(begin) {
+            return Ok(pins.add(begin));
+        }
+        match replica.kept_changes_of(begin) {
+            Some(_) => Ok(pins.add(revision).without_state()),
+            None => Err(Compacted { begin }),
+        }
+    }
+
     /// As [`Host::read_versions`], with a history that reaches back to `pin`.
     pub(crate) fn read_pinned<T>(
         &self,
@@ -317,7 +342,7 @@ impl<S: StateMachine> Host<S> {
     ) -> Result<T, PinError> {
         let replica = self.core.replica();
         replica.check_pin(pin)?;
-        pinned::read_pinned(&View::of(&replica), &replica.pinned, pin, None, read)
+        pinned::read_pinned(&View::for_pin(&replica, pin), &replica.pinned, pin, None, read)
     }
 
     /// As [`Host::read_versions`] or, with a pin, [`Host::read_pinned`]. Values are loaded from the disk on other threads
@@ -333,7 +358,7 @@ impl<S: StateMachine> Host<S> {
             let unfinished = {
                 let replica = self.core.replica();
                 pin.map_or(Ok(()), |pin| replica.check_pin(pin))?;
-                let mut view = View::of(&replica);
+                let mut view = pin.map_or_else(|| View::of(&replica), |pin| View::for_pin(&replica, pin));
                 view.loads = loads.take().map(RefCell::new);
                 let mut read = |rows: &dyn VersionsRead| read(rows, &replica.applied);
                 let found = match pin {

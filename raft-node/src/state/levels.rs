@@ -57,3 +57,6 @@ pub(crate) const WITNESS_LEVEL: u8 = 9;
 
 /// Format level from which on only the leader limits the steps of the cluster clock.
 pub(crate) const LONG_STEPS_LEVEL: u8 = 10;
+
+/// Format level from which on the changes of the newest revision are kept when it leaves the history.
+pub(crate) const KEPT_CHANGES_LEVEL: u8 = 11;

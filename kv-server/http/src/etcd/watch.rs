@@ -14,15 +14,14 @@ use futures_util::stream;
 use hyper::body::Frame;
 use kv_client::api::KvError;
 use kv_port::Error;
-use kv_port::watch::{Update, Watch};
+use kv_port::watch::Update;
 use rpc_core::runtime::BoxFuture;
 
 use self::answers::Answers;
 use self::requests::{Request, Requests};
 use self::watcher::Watcher;
 use super::call::identity;
-use super::keys::kv::read_written;
-use super::message::{Event, WatchRequest, WatchResponse};
+use super::message::{WatchRequest, WatchResponse};
 use super::wire::convert::int;
 use super::wire::encoding::Encoding;
 use super::wire::fault::{Code, Fault};
@@ -157,11 +156,11 @@ impl Watches {
             self.refuse(Fault::invalid("mvcc: duplicate watch ID provided on the WatchStream")).await;
             return Ok(());
         }
-        let (revision, first_events, compacted) = match self.add(id, watch).await {
-            Ok(Added { revision, first_events }) => (revision, first_events, None),
+        let (revision, compacted) = match self.answers.subscription().add(id, watch).await {
+            Ok(revision) => (revision, None),
             // etcd creates such a watch, and cancels it at once.
             Err(error @ Error::Store(KvError::Compacted { .. })) => {
-                (self.answers.subscription().revision(), Vec::new(), Some(error))
+                (self.answers.subscription().revision(), Some(error))
             }
             Err(error) if error.is_final() => {
                 self.refuse(error.into()).await;
@@ -175,41 +174,12 @@ impl Watches {
         }
         self.live.insert(id, Live { notify, fragment, was_active: false, _permit: permit });
         self.answers.add(id, revision, WatchResponse { created: true, ..WatchResponse::default() }).await;
-        if !first_events.is_empty() {
-            self.answers.add_events(id, revision, first_events, fragment).await;
-        }
         if let Some(error) = compacted {
             self.fail(id, error).await?;
         } else if notify && self.notice_timer.is_none() {
             self.notice_timer = Some(self.gateway.runtime.sleep(self.gateway.site.progress_interval));
         }
         Ok(())
-    }
-
-    /// Adds a watch to the subscription.
-    ///
-    /// Clients of etcd watch from the revision of their last read, so the current revision must work even after its changes
-    /// have left the history. The keys that it has put are then read from the state. Its deletes have left no trace.
-    async fn add(&mut self, id: i64, watch: Watch) -> Result<Added, Error> {
-        let error = match self.answers.subscription().add(id, watch.clone()).await {
-            Ok(revision) => return Ok(Added { revision, first_events: Vec::new() }),
-            Err(error) => error,
-        };
-        let current = self.answers.subscription().revision();
-        if watch.start != Some(current) || !matches!(error, Error::Store(KvError::Compacted { .. })) {
-            return Err(error);
-        }
-
-        let mut first_events = Vec::new();
-        if !watch.selection.no_puts {
-            let Ok(items) = read_written(&self.gateway, watch.keys.clone(), current).await else {
-                return Err(error);
-            };
-            first_events.extend(items.into_iter().map(watcher::put_event));
-        }
-        let revision =
-            self.answers.subscription().add(id, Watch { start: Some(current + 1), ..watch }).await?;
-        Ok(Added { revision, first_events })
     }
 
     async fn report(&mut self, update: Update) -> Result<(), Fault> {
@@ -288,14 +258,6 @@ impl Watches {
         let revision = self.answers.subscription().revision();
         self.answers.add(NO_WATCH, revision, refused).await;
     }
-}
-
-/// Watch that the subscription has accepted.
-struct Added {
-    /// Revision that the node had applied then.
-    revision: u64,
-    /// Events that come before those of the subscription.
-    first_events: Vec<Event>,
 }
 
 /// Returns the fields that say why a watch is canceled, on a node at the revision `current`.

@@ -194,29 +194,36 @@ fn a_quiet_watch_gets_notices_of_progress_if_it_asks_for_them() {
     );
 }
 
-#[test]
-fn a_watch_begins_at_the_current_revision_after_the_whole_history_is_forgotten() {
-    on_port(async |port: Port| {
-        for (key, value) in [("fon", "1"), ("foo", "2"), ("foo", "3")] {
-            port.put(key, value).await;
-        }
-        port.forget(12, 0).await;
-        let watch = async |start: u64| {
-            let request = json!({"key": "Zg==", "range_end": "Zw==", "start_revision": start});
-            let body = Bytes::from(json!({"create_request": request}).to_string());
-            let response = port.client().await.begin("POST", "/v3/watch", &[], body.into()).await;
-            let mut lines = Lines::new(response.into_body());
-            assert_eq!(next(&mut lines).await, json!({"created": true}));
-            lines
-        };
-        assert_eq!(next(&mut watch(12).await).await["compact_revision"], "13");
+/// Returns the first answer to a watch from a delete, which is the current revision and has left a history of `size_max` bytes.
+async fn watch_last_delete(port: &Port, size_max: u64) -> Value {
+    port.put("foo", &"1".repeat(300)).await;
+    assert_eq!(port.plain("DELETE", "/kv/foo", "").await.status, 200);
+    port.forget(11, size_max).await;
+    let (mut lines, _requests) =
+        watch(port, r#"{"create_request":{"key":"Zm9v","start_revision":12,"prev_kv":true}}"#).await;
+    assert_eq!(next(&mut lines).await, json!({"created": true}));
+    next(&mut lines).await
+}
 
-        let mut lines = watch(13).await;
-        port.put("foo", "4").await;
-        for revision in ["13", "14"] {
-            let answer = next(&mut lines).await;
-            assert_eq!(answer["events"].as_array().map(Vec::len), Some(1), "{answer}");
-            assert_eq!(answer["events"][0]["kv"]["mod_revision"], revision);
+#[test]
+fn a_watch_from_the_current_revision_has_its_delete_if_the_history_has_room_for_the_event() {
+    on_port(async |port: Port| {
+        let answer = watch_last_delete(&port, 200).await;
+        if port.level >= 11 {
+            assert_eq!(
+                answer["events"],
+                json!([{"type": "DELETE", "kv": {"key": "Zm9v", "mod_revision": "12"}}])
+            );
+        } else {
+            assert_eq!(answer["compact_revision"], "12");
         }
+    });
+}
+
+#[test]
+fn a_watch_from_the_current_revision_is_canceled_if_the_history_has_no_room() {
+    on_port(async |port: Port| {
+        let answer = watch_last_delete(&port, 0).await;
+        assert_eq!((&answer["canceled"], &answer["compact_revision"]), (&json!(true), &json!("12")));
     });
 }

@@ -5,16 +5,19 @@
 //!
 //! Since format level 7, a large revision goes in several steps. The first one makes it the oldest revision, so that
 //! readers see none of the later ones.
+//!
+//! Since format level 11, the newest revision leaves its [changes](super::versions::kept_changes) behind.
 
 use std::io;
 
 use super::replica::Replica;
-use super::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE};
+use super::rows::row::{CLASS_VERSION, CLASS_VERSION_VALUE, Origin};
 use super::rows::version_row::{may_be_apart, version_key};
+use super::versions::kept_changes::KeptChanges;
 use super::versions::{ChangedRow, Forgotten};
 use crate::machine::HistoryLimits;
 use crate::state::head::Timeline;
-use crate::state::levels::{KEY_WORK_LEVEL, RETENTION_LEVEL};
+use crate::state::levels::{KEPT_CHANGES_LEVEL, KEY_WORK_LEVEL, RETENTION_LEVEL};
 use crate::state::retention::{HistoryBudget, HistoryUse, Retention};
 
 impl Replica {
@@ -25,11 +28,26 @@ impl Replica {
             // The size of the history is not known yet. The next entry continues.
             return Ok(0);
         }
+        if limits.is_none() {
+            self.drop_kept_changes()?;
+        }
+
         let mut work = 0;
         while work < work_max
             && limits.is_none_or(|limits| self.has_excess(&limits))
             && let Some(revision) = self.versions.oldest_change().map(|change| change.revision)
         {
+            let is_first_step = self.head.timeline.is_none_or(|timeline| timeline.unforgotten == 0);
+            if is_first_step {
+                self.drop_kept_changes()?;
+                if revision == self.head.revision()
+                    && let Some(limits) = limits
+                    && let Some(changes) = KeptChanges::collect(&self.versions, revision, limits.size_max)
+                {
+                    self.keep_changes(changes)?;
+                }
+            }
+
             let step = match self.head.timeline {
                 Some(timeline) if timeline.unforgotten > 0 => work_max - work,
                 _ if self.head.level() >= RETENTION_LEVEL => FORGOTTEN_PER_TICK,
@@ -39,6 +57,28 @@ impl Replica {
             work += self.forget_step(revision, step)?.max(1);
         }
         Ok(work)
+    }
+
+    /// Stores the changes of the newest revision, if the format level has a place for them.
+    fn keep_changes(&mut self, changes: KeptChanges) -> io::Result<()> {
+        let Some(timeline) = self.head.timeline.as_mut().filter(|it| it.level >= KEPT_CHANGES_LEVEL) else {
+            return Ok(());
+        };
+        timeline.kept_changes = Some(timeline.revision);
+
+        // The pieces of a large row are named by its origin, which no change of this entry may share.
+        let origin = Origin { index: self.head.last_applied.map_or(0, |last| last.index + 1), n: u32::MAX };
+        self.set(&KeptChanges::row_key(), Some((origin, &changes.encode())))?;
+        self.kept_changes = Some(changes);
+        Ok(())
+    }
+
+    fn drop_kept_changes(&mut self) -> io::Result<()> {
+        if self.head.timeline.as_mut().and_then(|timeline| timeline.kept_changes.take()).is_some() {
+            self.kept_changes = None;
+            self.set(&KeptChanges::row_key(), None)?;
+        }
+        Ok(())
     }
 
     /// Returns whether the next entry removes versions from the history.

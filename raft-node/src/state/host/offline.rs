@@ -10,6 +10,7 @@ use super::Host;
 use super::forget::FORGOTTEN_PER_TICK;
 use crate::config::CONFIGURED_ID_MAX;
 use crate::machine::StateMachine;
+use crate::state::levels::KEPT_CHANGES_LEVEL;
 use crate::state::registry::{Registration, Registry};
 use crate::types::{LogId, Member, StoredMembership};
 
@@ -56,6 +57,9 @@ impl<S: StateMachine> Host<S> {
                 (timeline.revision, timeline.restored_ms) =
                     (timeline.revision.saturating_add(revisions), head.time_ms);
                 timeline.size = None;
+                if timeline.level >= KEPT_CHANGES_LEVEL {
+                    timeline.restored_revision = Some(timeline.revision);
+                }
             }
             replica.unsaved_count += 1;
             Ok(())

@@ -23,6 +23,7 @@ use super::rows::row::{
 use super::rows::tree::{BATCH_ROWS_MAX, Tree};
 use super::rows::version_row::{VersionRow, version_key};
 use super::versions::Versions;
+use super::versions::kept_changes::KeptChanges;
 use super::waiting::history::{History, RowChange};
 use super::{Applied, HostConfig, SessionsSummary};
 use crate::disk;
@@ -40,6 +41,8 @@ pub(crate) struct Replica {
     /// Versions that have left the history, for the readers of this node only.
     pub(super) pinned: Pinned,
     pub(super) lost: LostHistory,
+    /// Content of the row that the head names with `kept_changes`, unless that is damaged.
+    pub(super) kept_changes: Option<KeptChanges>,
     pub(super) head: StateHead,
     /// Sum of the hashes of the machine's rows, modulo 2^128.
     pub(super) machine_hash: u128,
@@ -174,6 +177,7 @@ impl Replica {
         let mut replica = Self {
             last_write: LastWrite::read(&tree, head.revision()),
             unversioned_digest: OnceLock::new(),
+            kept_changes: head.timeline.and_then(|it| it.kept_changes).and_then(|_| KeptChanges::read(&tree)),
             tree,
             versions,
             pinned,
@@ -203,6 +207,13 @@ impl Replica {
     pub(super) fn check_pin(&self, pin: &Pin) -> Result<(), PinError> {
         let oldest = self.lost.readable_from();
         if pin.revision() < oldest { Err(PinError::Lost { oldest }) } else { Ok(()) }
+    }
+
+    /// Returns the changes of `revision`, if that is the oldest one and they were kept.
+    pub(super) fn kept_changes_of(&self, revision: u64) -> Option<&KeptChanges> {
+        let timeline = self.head.timeline.as_ref()?;
+        let is_kept = timeline.oldest == revision && timeline.kept_changes == Some(revision);
+        self.kept_changes.as_ref().filter(|_| is_kept)
     }
 
     /// Returns the last revision that the index has completely.

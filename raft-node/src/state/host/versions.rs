@@ -10,6 +10,7 @@ pub(super) mod chain;
 pub(super) mod charges;
 pub(super) mod chunked;
 mod copy;
+pub(super) mod kept_changes;
 pub(super) mod loader;
 pub(super) mod space;
 mod tags;

@@ -16,6 +16,7 @@ use self::command::CommandBytes;
 use self::stored::Part;
 pub(super) use self::undo::LimitExceeded;
 use self::undo::Undo;
+use super::pinned::pins::Pin;
 use super::replica::{LastWrite, Replica};
 use super::rows::loads::Loads;
 use super::rows::notes::Note;
@@ -23,6 +24,7 @@ use super::rows::row::{CLASS_USER, CLASS_VERSION, CLASS_VERSION_VALUE, Origin, k
 use super::rows::tree::Tree;
 use super::rows::version_row::{VersionRow, version_key};
 use super::versions::chain::Kept;
+use super::versions::kept_changes::KeptChanges;
 use super::waiting::history::RowChange;
 use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::machine::{
@@ -57,6 +59,8 @@ pub(super) struct View<R> {
     undo: Undo,
     /// Values of a reader that must not wait for the disk.
     pub(super) loads: Option<RefCell<Loads>>,
+    /// The history begins one revision earlier, with changes that lack the state before them.
+    has_kept_changes: bool,
 }
 
 impl<'a> View<&'a Replica> {
@@ -68,6 +72,19 @@ impl<'a> View<&'a Replica> {
         view.timeline.revision = replica.applied.revision;
         // Commands must see the same history on all members, so only readers do without the lost part.
         view.timeline.oldest = view.timeline.oldest.max(replica.lost.readable_from());
+        view
+    }
+
+    /// Creates the view for the reader of a pin. It has the [kept changes](super::versions::kept_changes) if the pin is for them.
+    pub(super) fn for_pin(replica: &'a Replica, pin: &Pin) -> Self {
+        let mut view = Self::of(replica);
+        if !pin.has_state()
+            && pin.revision() + 1 == view.timeline.oldest
+            && replica.kept_changes_of(view.timeline.oldest).is_some()
+        {
+            view.has_kept_changes = true;
+            view.timeline.oldest = pin.revision();
+        }
         view
     }
 }
@@ -194,7 +211,14 @@ impl<R: Deref<Target = Replica>> View<R> {
             writer,
             undo: Undo::default(),
             loads: None,
+            has_kept_changes: false,
         }
+    }
+
+    /// Returns the kept changes with their revision, if this view has them, and they come after `revision`.
+    fn kept_changes_after(&self, revision: u64) -> Option<(&KeptChanges, u64)> {
+        let is_wanted = self.has_kept_changes && revision <= self.timeline.oldest;
+        Some((self.replica.kept_changes.as_ref().filter(|_| is_wanted)?, self.timeline.oldest + 1))
     }
 
     /// Returns the last revision that may be seen. The index has a part of the next one after a command has
@@ -300,6 +324,15 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
     }
 
     fn next_version(&self, key: &[u8], revision: u64) -> Option<Version> {
+        if let Some((changes, revision)) = self.kept_changes_after(revision)
+            && changes.contains(key)
+        {
+            // What that revision has written is a part of its state.
+            let removal = Version { revision, created: 0, number: 0, tag: 0, size: 0 };
+            return Some(
+                self.replica.versions.written_at(key, revision).map_or(removal, |kept| kept.version),
+            );
+        }
         let next = self.replica.versions.find(key)?.since(revision.checked_add(1)?).next();
         next.filter(|version| version.revision <= self.end())
     }
@@ -310,10 +343,19 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
 
     fn each_changed_key_from(
         &self,
-        revision: u64,
-        skip: usize,
+        mut revision: u64,
+        mut skip: usize,
         each: &mut dyn FnMut(&[u8], u64) -> ControlFlow<()>,
     ) {
+        if let Some((changes, changed)) = self.kept_changes_after(revision.saturating_sub(1)) {
+            if changes.keys.iter().skip(skip).try_for_each(|key| each(key, changed)).is_break() {
+                return;
+            }
+            // The index may still have the last ones of that revision.
+            revision = changed + 1;
+            skip = skip.saturating_sub(changes.keys.len());
+        }
+
         let end = self.end();
         let mut changes =
             self.replica.versions.changes_from(revision, skip).take_while(|it| it.revision <= end);
@@ -334,7 +376,7 @@ impl<R: Deref<Target = Replica>> VersionsRead for View<R> {
 
     fn each_change(&self, revision: u64, each: &mut VersionVisitor<'_>) {
         self.each_changed_key(revision, &mut |key, revision| {
-            let version = self.replica.versions.find(key).and_then(|chain| chain.at(revision));
+            let version = self.next_version(key, revision - 1);
             version.map_or(ControlFlow::Continue(()), |version| each(key, &version))
         });
     }

@@ -16,7 +16,6 @@ use crate::etcd::message::{
     DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RangeStreamResponse, ResponseHeader,
     ResponseOp, TxnRequest,
 };
-use crate::etcd::wire::convert::int;
 use crate::etcd::wire::encoding::Encoding;
 use crate::etcd::wire::exchange::Answers;
 use crate::etcd::wire::fault::Fault;
@@ -117,33 +116,14 @@ pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<I
     let Some(Answer { done: Done::Range(ranged), revision, .. }) = answer else {
         return Fallback::read_all(gateway, keys).await;
     };
-    Ok((read_pages(gateway, ranged.keys).await?, revision))
-}
-
-/// Returns the keys in a range that were written at `revision`, which this node has applied.
-pub(crate) async fn read_written(
-    gateway: &Gateway,
-    keys: KeyRange,
-    revision: u64,
-) -> Result<Vec<Item>, Fault> {
-    let modified = int(revision)..=int(revision);
-    let range = Range { revision: Some(revision), modified, serializable: true, ..Range::of(keys) };
-    match perform_one(gateway, Op::Range(range)).await? {
-        Some(Answer { done: Done::Range(ranged), .. }) => read_pages(gateway, ranged.keys).await,
-        _ => Err(TxnError::NeedsTranslation.into()),
-    }
-}
-
-/// Returns the keys of a first page, and of all that follow it.
-async fn read_pages(gateway: &Gateway, first: Listing) -> Result<Vec<Item>, Fault> {
-    let Listing { mut items, reservation, mut rest } = first;
+    let Listing { mut items, reservation, mut rest } = ranged.keys;
     drop(reservation);
     while let Some(unread) = rest {
         let page = gateway.node.read_rest(gateway.context(), unread).await?;
         items.extend(page.items);
         rest = page.rest;
     }
-    Ok(items)
+    Ok((items, revision))
 }
 
 /// Result of a request.

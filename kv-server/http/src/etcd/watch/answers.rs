@@ -1,8 +1,8 @@
 //! Answers on a stream of watches, as bytes of gRPC or JSON. Their changes are added page by page.
 
 use std::io;
+use std::iter;
 use std::sync::Arc;
-use std::{iter, mem};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 
 use super::watcher;
 use crate::etcd::call::Identity;
-use crate::etcd::message::{Event, WatchResponse};
+use crate::etcd::message::WatchResponse;
 use crate::etcd::wire::encoding::{Encoding, Streamed};
 use crate::etcd::wire::fault::Fault;
 use crate::etcd::wire::grpc;
@@ -77,28 +77,12 @@ impl Answers {
         }
     }
 
-    /// Adds an answer that needs no changes from the history.
+    /// Adds an answer without changes.
     pub(super) async fn add(&mut self, id: i64, revision: u64, response: WatchResponse) {
         let result =
             WatchResponse { header: self.empty(id, revision).await.header, watch_id: id, ..response };
         let is_json = self.encoding == Encoding::Json;
         self.sender.add_text(if is_json { line(&Streamed { result }) } else { grpc::frame(&result) });
-    }
-
-    /// Adds events of one revision: as one answer, or as several if they are large and `fragment` is set.
-    pub(super) async fn add_events(&mut self, id: i64, revision: u64, all: Vec<Event>, fragment: bool) {
-        let mut events = Vec::new();
-        let mut size = 0;
-        for event in all {
-            if fragment && !events.is_empty() && size + event.encoded_len() > FRAGMENT_SIZE_MAX {
-                let events = mem::take(&mut events);
-                self.add(id, revision, WatchResponse { events, fragment, ..WatchResponse::default() }).await;
-                size = 0;
-            }
-            size += event.encoded_len();
-            events.push(event);
-        }
-        self.add(id, revision, WatchResponse { events, ..WatchResponse::default() }).await;
     }
 
     /// Adds the changes of the last update: as one answer, or as several if they are large and `fragment` is set.

@@ -1,6 +1,6 @@
 //! One watch: what its request means, and how etcd encodes its changes. This module has no I/O.
 
-use kv_client::api::{Change, Item};
+use kv_client::api::Change;
 use kv_port::watch::{Selection, Watch};
 
 use crate::etcd::message::event::EventType;
@@ -71,11 +71,6 @@ pub(crate) fn encode(format: Format, changes: Vec<Change>) -> Vec<u8> {
         let _ = serde_json::to_writer(&mut json, event);
     }
     json
-}
-
-/// Returns the event of the put that wrote `item`, without the previous value.
-pub(super) fn put_event(item: Item) -> Event {
-    Event { r#type: EventType::Put.into(), kv: Some(item.into()), prev_kv: None }
 }
 
 fn event(change: Change) -> Event {

@@ -99,10 +99,8 @@ impl Subscriber {
         self.check_rights(&watch.keys)?;
         let is_excluded = plant::START_EXCLUDED.is_planted();
         let after = watch.start.map(|start| start.saturating_sub(u64::from(!is_excluded)));
-        let start = match after {
-            Some(after) => Some((Position::after(after), self.pin_start(after)?)),
-            None => None,
-        };
+        let pin = after.map(|after| self.pin_start(after)).transpose()?;
+        let start = pin.map(|pin| (Position::after(pin.revision()), pin));
         Ok(self.register(id, &watch.keys, watch.selection, start))
     }
 
@@ -151,7 +149,7 @@ impl Subscriber {
         // As in etcd, a watch may start at the revision of the compaction.
         let allowed =
             node.look(|rows, _| compaction::compacted(rows)).map_err(Error::disk)?.saturating_sub(1);
-        match node.pin_at(after.max(allowed)) {
+        match node.pin_changes_after(after.max(allowed)) {
             Ok(pin) if after >= allowed => Ok(pin),
             Ok(_) => Err(compacted(allowed)),
             Err(Compacted { begin }) => Err(compacted(begin)),

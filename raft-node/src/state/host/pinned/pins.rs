@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 pub struct Pin {
     pins: Pins,
     key: PinKey,
+    has_state: bool,
 }
 
 impl Pin {
@@ -26,8 +27,21 @@ impl Pin {
         self.key.revision
     }
 
+    /// Returns whether the state at the pinned revision can be read. Otherwise the changes of the next revision lack the
+    /// versions that they have replaced.
+    pub fn has_state(&self) -> bool {
+        self.has_state
+    }
+
+    /// Returns a pin of only the changes after its revision.
+    pub(crate) fn without_state(mut self) -> Self {
+        self.has_state = false;
+        self
+    }
+
     /// Releases the states before `revision`. An earlier revision leaves the pin where it is.
     pub fn advance(&mut self, revision: u64) {
+        self.has_state |= revision > self.key.revision;
         let mut list = self.pins.0.lock();
         list.idle_checks.remove(&self.key);
         self.key.revision = self.key.revision.max(revision);
@@ -44,7 +58,9 @@ impl Pin {
 
 impl Clone for Pin {
     fn clone(&self) -> Self {
-        self.pins.add(self.revision())
+        let mut pin = self.pins.add(self.revision());
+        pin.has_state = self.has_state;
+        pin
     }
 }
 
@@ -99,7 +115,7 @@ impl Pins {
         list.next_id += 1;
         let key = PinKey { revision, id: list.next_id };
         list.idle_checks.insert(key, 0);
-        Pin { pins: self.clone(), key }
+        Pin { pins: self.clone(), key, has_state: true }
     }
 
     /// Returns the lowest pinned revision from `revision` on.

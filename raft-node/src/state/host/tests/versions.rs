@@ -1,6 +1,7 @@
 //! Versioned rows: earlier states, changes, the limits of the history, restarts and snapshots.
 
 mod bulk;
+mod kept_changes;
 mod lost;
 mod memory;
 mod pins;

@@ -347,12 +347,17 @@ impl Registry {
             let State::Ready(pin) = &watch.state else {
                 unreachable!("only ready watches are listed as such")
             };
-            let wanted = Wanted {
+            let mut wanted = Wanted {
                 selection: watch.selection,
                 division: stream.division,
                 from: watch.next,
                 end: group.end.min(limit),
             };
+            if !pin.has_state() {
+                // The first revision lacks its previous values, so it is an update of its own.
+                wanted.selection.previous = false;
+                wanted.end = wanted.end.min(Position::after(pin.revision() + 1));
+            }
             let feed = Arc::clone(&group.feed);
             let pin = Arc::clone(pin);
             return Next::Turn(Turn { id, feed, wanted, pin, watch_count: group.watch_count });
