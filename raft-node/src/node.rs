@@ -853,8 +853,8 @@ impl<S: StateMachine> Node<S> {
         self.enter(learners::learners(&self.lifecycle, &self.proposals, deadline)).await
     }
 
-    /// Returns a snapshot that contains every write that was answered before this call. Writes one if
-    /// necessary.
+    /// Returns a snapshot that contains every write that was answered before this call, and no history that the machine has
+    /// compacted. Writes one if necessary.
     ///
     /// # Errors
     /// Fails if no quorum confirmed the freshness of the state in time, if the snapshot was not written in

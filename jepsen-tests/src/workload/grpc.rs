@@ -31,6 +31,8 @@ struct Shared {
     first: i64,
     /// Highest revision in an answer.
     revision: AtomicI64,
+    /// Revision up to which the follower has recorded the changes. A compaction beyond it would hide some from the checker.
+    recorded: AtomicI64,
     /// Number of requests about the shared keys.
     requests: AtomicU64,
     /// Revision that all watches must reach; set once all writes have ended.
@@ -45,8 +47,14 @@ pub(super) async fn run(mut worker: Worker) {
     };
     let first = follower.revision();
     let revision = AtomicI64::new(first);
-    let shared =
-        Arc::new(Shared { prefix, first, revision, requests: AtomicU64::new(0), target: OnceLock::new() });
+    let shared = Arc::new(Shared {
+        prefix,
+        first,
+        revision,
+        recorded: AtomicI64::new(first),
+        requests: AtomicU64::new(0),
+        target: OnceLock::new(),
+    });
 
     let mut writers =
         vec![clock.spawn("grpc leases", leases::run(Caller::beside(&mut worker, &shared, WINDOW)))];
@@ -64,7 +72,7 @@ pub(super) async fn run(mut worker: Worker) {
         shared.target.get_or_init(|| shared.revision());
         join_all(watchers).await;
     };
-    follower.follow_during(clients).await;
+    follower.follow_during(clients, &shared.recorded).await;
     follower.finish().await;
 }
 

@@ -11,7 +11,7 @@ use raft_node::status::Status;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::Peer;
 
-use crate::machine::{KvMachine, keys, lease};
+use crate::machine::{KvMachine, compaction, keys, lease};
 use crate::replica::readiness;
 
 /// State and work of a node at one moment.
@@ -105,7 +105,8 @@ impl Measures {
     ) -> Self {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
-        let (span, applied) = node.look(|rows, applied| (rows.span(), *applied));
+        let (revision_oldest, applied) =
+            node.look(|rows, applied| (compaction::oldest(rows).unwrap_or(rows.span().oldest), *applied));
         let status = readiness::reported_status(node);
         let mut members = node.member_traffic();
         // A new member has its series before the first sample.
@@ -134,7 +135,7 @@ impl Measures {
             watches: open("kv.watch") + open("kv.changes") + awaited_count,
             leases: leases(node),
             revision: applied.revision,
-            revision_oldest: span.oldest,
+            revision_oldest,
             history: node.history_use(),
             format_level: node.level(),
             packets: peer.counters(),

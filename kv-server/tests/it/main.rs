@@ -10,6 +10,7 @@ mod audit_log;
 mod backup_commands;
 mod backups;
 mod bulk;
+mod compaction;
 mod copies;
 mod dev;
 mod dev_fixture;

@@ -77,7 +77,6 @@ fn a_leader_sets_the_limits_of_the_history_for_all_nodes() {
     });
 }
 
-/// The state stays, and so it does for clients of other APIs.
 #[test]
 fn a_compaction_is_known_to_all_nodes_and_never_goes_back() {
     on_cluster(39, 3, async |cluster: Cluster| {

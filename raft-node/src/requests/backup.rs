@@ -27,7 +27,7 @@ pub(crate) async fn take(
     deadline: Instant,
 ) -> Result<Backup, ReadError> {
     reads::catch_up(lifecycle, proposals, deadline).await?;
-    let file = lifecycle.host.snapshots.file(lifecycle.host.applied().index());
+    let file = lifecycle.host.snapshots.file_for_client();
     match lifecycle.runtime.timeout_at(deadline, file).await {
         Ok(Ok((head, file))) => {
             let index = head.last_applied.map_or(0, |last| last.index);

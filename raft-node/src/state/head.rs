@@ -85,9 +85,9 @@ pub(crate) struct Timeline {
     /// Rule that keeps the newest revisions beyond the limits. Since format level 7.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub(crate) retention: Option<Retention>,
-    /// Revision before which the machine has waived the retention. Since format level 7.
+    /// Revision before which the machine has compacted the history. Since format level 7.
     #[serde(rename = "w", default, skip_serializing_if = "is_zero")]
-    pub(crate) waived: u64,
+    pub(crate) compacted: u64,
     /// Cluster clock of the last change that left the history although the retention covered it.
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     pub(crate) cut_ms: Option<u64>,

@@ -148,20 +148,39 @@ pub(crate) struct SnapshotName {
     index: u64,
     term: u64,
     random: u64,
+    scope: Scope,
+}
+
+/// Part of the state that a snapshot has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    /// All of it, as a member needs it.
+    Whole,
+    /// All but the compacted history. It can only be restored as a new cluster.
+    Uncompacted,
 }
 
 impl SnapshotName {
     pub(crate) fn new(last: Option<LogId>, random: u64) -> Self {
         let (index, term) = last.map_or((0, 0), |id| (id.index, id.leader_id.term));
-        Self { index, term, random }
+        Self { index, term, random, scope: Scope::Whole }
+    }
+
+    pub(crate) fn with_scope(self, scope: Scope) -> Self {
+        Self { scope, ..self }
     }
 
     /// Parses the name of a finished file. Returns `None` for any other name.
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let mut parts = name.strip_suffix(SUFFIX_DONE)?.splitn(3, '-');
+        let stem = name.strip_suffix(SUFFIX_DONE)?;
+        let (numbers, scope) = match stem.strip_suffix(MARK_UNCOMPACTED) {
+            Some(numbers) => (numbers, Scope::Uncompacted),
+            None => (stem, Scope::Whole),
+        };
+        let mut parts = numbers.splitn(3, '-');
         let (index, term) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let random = u64::from_str_radix(parts.next()?, 16).ok()?;
-        let parsed = Self { index, term, random };
+        let parsed = Self { index, term, random, scope };
         (parsed.with(SUFFIX_DONE) == name).then_some(parsed)
     }
 
@@ -171,14 +190,17 @@ impl SnapshotName {
     }
 
     pub(crate) fn with(self, suffix: &str) -> String {
-        let Self { index, term, random } = self;
-        format!("{index}-{term}-{random:016x}{suffix}")
+        let Self { index, term, random, scope } = self;
+        let mark = if scope == Scope::Uncompacted { MARK_UNCOMPACTED } else { "" };
+        format!("{index}-{term}-{random:016x}{mark}{suffix}")
     }
 }
 
-/// Returns the finished snapshots in a directory, newest first.
+/// Returns the finished snapshots of a whole state in a directory, newest first.
 pub(crate) fn finished(files: &dyn Files) -> io::Result<Vec<SnapshotName>> {
-    Ok(files.list()?.iter().filter_map(|name| SnapshotName::parse(name)).sorted().rev().collect())
+    let names = files.list()?;
+    let finished = names.iter().filter_map(|name| SnapshotName::parse(name));
+    Ok(finished.filter(|name| name.scope == Scope::Whole).sorted().rev().collect())
 }
 
 /// Removes unfinished files of builders and receivers from an earlier run.
@@ -239,6 +261,8 @@ pub const SNAPSHOTS_KEPT: usize = 2;
 pub const SNAPSHOT_SIZE_MAX: u64 = 1 << 40;
 /// Suffix of a finished file.
 pub(crate) const SUFFIX_DONE: &str = ".snap";
+/// End of a name before its suffix, for [`Scope::Uncompacted`].
+const MARK_UNCOMPACTED: &str = "-client";
 /// Suffix of a file being built.
 pub(crate) const SUFFIX_BUILDING: &str = ".tmp";
 /// Suffix of a file being received.

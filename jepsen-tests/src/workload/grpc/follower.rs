@@ -1,6 +1,7 @@
 //! Records the changes of the keys with the client library, so that the order of the writes is known without the port.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use kv_client::Refusal;
 use kv_client::api::{At, Item, KeyRange, KvError, Wanted};
@@ -30,14 +31,14 @@ impl Follower {
         self.timeline.last()
     }
 
-    /// Records changes until `work` is done.
-    pub(super) async fn follow_during(&mut self, work: impl Future<Output = ()>) {
+    /// Records changes until `work` is done, and keeps `recorded` at their last revision.
+    pub(super) async fn follow_during(&mut self, work: impl Future<Output = ()>, recorded: &AtomicI64) {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 biased;
                 () = &mut work => return,
-                () = self.advance() => {}
+                () = self.advance() => recorded.store(self.revision(), Ordering::Relaxed),
             }
         }
     }

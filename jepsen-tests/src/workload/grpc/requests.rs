@@ -20,7 +20,8 @@ pub(super) async fn run(mut caller: Caller) {
         let timeout = Duration::from_millis(TIMEOUTS_MS[random.below(TIMEOUTS_MS.len() as u64) as usize]);
         let past = caller.shared.past(random);
         if random.below(REQUESTS_PER_COMPACTION) == 0 {
-            caller.perform(node, Request::Compact(past), caller.worker.recorder.now(), timeout).await;
+            let revision = past.min(caller.shared.recorded.load(Ordering::Relaxed));
+            caller.perform(node, Request::Compact(revision), caller.worker.recorder.now(), timeout).await;
         } else {
             let keys = caller.shared.keys();
             caller.shared.requests.fetch_add(1, Ordering::Relaxed);

@@ -10,7 +10,7 @@ use crate::cli::io::{input, trace_id};
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Earlier {
     /// Read the state at this revision, which is kept for a while
-    #[arg(long, value_name = "REVISION", conflicts_with = "consistency", value_parser = input::number(0..=u64::MAX))]
+    #[arg(long, value_name = "REVISION", value_parser = input::number(0..=u64::MAX))]
     rev: Option<u64>,
     /// Cluster of the revision, as `status` prints it. Another cluster refuses the read
     #[arg(long, value_name = "ID", requires = "rev", value_parser = cluster_id)]

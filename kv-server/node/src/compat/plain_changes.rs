@@ -29,7 +29,7 @@ fn is_next(running: &Running, after: u64) -> bool {
     // The level is read first. It may be raised in between, but not lowered.
     let is_plain = running.node.level() == 0;
     let span = running.node.look(|state, _| state.span());
-    is_plain || after < span.oldest && span.oldest == span.first
+    is_plain || after < span.oldest && span.oldest == span.first && after >= running.compacted()
 }
 
 async fn changes(poll: &LongPoll<'_>) -> Result<Found<Change>, KvError> {

@@ -1,7 +1,8 @@
-//! Compaction as clients of etcd know it: their reads of earlier revisions are refused from then on.
+//! Compaction on request: it hides the earlier revisions from all clients.
 //!
-//! The limits of the history still decide how long earlier states are kept, because Kubernetes compacts every five
-//! minutes what people may want to look up later. Only the retention beyond these limits ends.
+//! Backups and standbys may still need them, and must not delay a compaction. So the limits of the history decide how long
+//! they are kept, and only the retention beyond these limits ends. Whatever answers a client takes the beginning of the
+//! history from [`oldest`] or [`next_readable`], not from the rows.
 //!
 //! ```text
 //! 0x07   revision u64, big-endian
@@ -9,7 +10,7 @@
 
 use std::io;
 
-use raft_node::machine::{RowsRead, VersionedRows};
+use raft_node::machine::{RowsRead, VersionedRows, VersionsRead};
 
 use super::CLASS_COMPACTED;
 use super::native_txn::{Rejection, TransactionAnswer};
@@ -21,6 +22,18 @@ use crate::machine::levels::LEVEL_DECIDED;
 /// Fails if the disk fails or the row is damaged.
 pub(crate) fn compacted(rows: &(impl RowsRead + ?Sized)) -> io::Result<u64> {
     Ok(last(rows)?.unwrap_or(0))
+}
+
+/// Returns the oldest revision that clients can read.
+pub(crate) fn oldest(rows: &dyn VersionsRead) -> io::Result<u64> {
+    Ok(rows.span().oldest.max(compacted(rows)?))
+}
+
+/// Returns `revision` if clients can read its state, and otherwise the next one whose state they can read.
+pub(crate) fn next_readable(rows: &dyn VersionsRead, revision: u64) -> io::Result<u64> {
+    // No compaction is ahead of the present state, so most requests need no row.
+    let compacted = if revision < rows.span().newest { compacted(rows)? } else { 0 };
+    Ok(rows.next_kept(revision.max(compacted)))
 }
 
 /// As [`compacted`], with `None` if there was no compaction. etcd allows one at revision 0.
@@ -54,7 +67,7 @@ pub(super) fn compact(
         return Ok(TransactionAnswer::Refused(Rejection::Compacted));
     }
     set(rows, revision)?;
-    rows.waive_retention(revision);
+    rows.compact(revision);
     Ok(TransactionAnswer::Compacted)
 }
 

@@ -98,10 +98,10 @@ impl Replica {
 
     /// Returns the size of the history, and what limits it.
     pub(super) fn history_use(&self) -> HistoryUse {
-        let Timeline { retention, cut_ms, waived, oldest, .. } = self.head.timeline.unwrap_or_default();
+        let Timeline { retention, cut_ms, compacted, oldest, .. } = self.head.timeline.unwrap_or_default();
         let reach_ms = cut_ms.map(|cut_ms| self.head.time_ms.saturating_sub(cut_ms));
         let is_short =
-            |reach_ms: &u64| retention.is_some_and(|it| *reach_ms <= it.age_ms_min) && waived <= oldest;
+            |reach_ms: &u64| retention.is_some_and(|it| *reach_ms <= it.age_ms_min) && compacted <= oldest;
         HistoryUse {
             size: self.versions.history_size(),
             memory_size: self.versions.history_memory_size(),
@@ -112,7 +112,8 @@ impl Replica {
 
     /// Returns the retention, if it covers a change.
     fn retention_of(&self, change: &ChangedRow) -> Option<Retention> {
-        let timeline = self.head.timeline.as_ref().filter(|timeline| change.revision >= timeline.waived)?;
+        let timeline =
+            self.head.timeline.as_ref().filter(|timeline| change.revision >= timeline.compacted)?;
         timeline.retention.filter(|it| self.head.time_ms <= change.clock_ms.saturating_add(it.age_ms_min))
     }
 

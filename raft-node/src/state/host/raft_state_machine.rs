@@ -18,7 +18,7 @@ use crate::command::Reply;
 use crate::disk;
 use crate::machine::StateMachine;
 use crate::observe::timings::Stage;
-use crate::snapshot::{SnapshotFile, breathe, meta_of, on_thread};
+use crate::snapshot::{Scope, SnapshotFile, breathe, meta_of, on_thread};
 use crate::types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, command_size};
 
 #[doc(hidden)]
@@ -137,7 +137,7 @@ impl Batch {
 
 /// Returns the present state as a snapshot.
 async fn present(snapshots: &Arc<Snapshots>) -> io::Result<SnapshotOf<TypeConfig, SnapshotSource>> {
-    let cut = snapshots.cut_aside().await?;
+    let cut = snapshots.cut_aside(Scope::Whole).await?;
     Ok(SnapshotOf::<TypeConfig, _> { meta: meta_of(&cut.head), snapshot: SnapshotSource::State(cut) })
 }
 

@@ -1,7 +1,9 @@
 //! Snapshots of a host: they are written on demand, kept while they are useful, and installed.
 
 mod expiry;
+mod omission;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,6 +14,7 @@ use parking_lot::Mutex;
 use rpc_core::rpc::retry::Backoff;
 
 use self::expiry::Expiry;
+use self::omission::Omission;
 use super::core::Core;
 use super::cut::Cut;
 use super::held_export::Export;
@@ -19,9 +22,10 @@ use super::replica::Replica;
 use crate::disk::{Files, Space};
 use crate::plant;
 use crate::snapshot::{
-    self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotName, SnapshotReader, SnapshotWriter, breathe,
-    on_thread,
+    self, SUFFIX_DONE, Scope, SnapshotFile, SnapshotInput, SnapshotName, SnapshotReader, SnapshotWriter,
+    breathe, on_thread,
 };
+use crate::state::damage::is_repairable;
 use crate::state::head::StateHead;
 
 /// Free space in bytes that is enough for the log while a snapshot is written.
@@ -38,8 +42,8 @@ pub(crate) type Current = (StateHead, SnapshotFile);
 /// Snapshot files of one host.
 pub(crate) struct Snapshots {
     core: Arc<Core>,
-    /// Head and name of the newest file that this process wrote or installed. It may have expired.
-    current: Mutex<Option<(StateHead, String)>>,
+    /// Head and name of the newest file of each scope that this process wrote or installed. It may have expired.
+    current: Mutex<BTreeMap<Scope, (StateHead, String)>>,
     /// Locked after `current`, and never while the disk is used.
     expiry: Mutex<Expiry>,
     /// Locked while a file is written.
@@ -59,20 +63,30 @@ impl Snapshots {
     /// Starts a cut at the current round boundary. Saves the applied changes first, because the log may be
     /// purged after a snapshot, and then the state on the disk must not depend on it.
     pub(crate) fn cut(self: &Arc<Self>) -> io::Result<HeldCut> {
+        self.cut_of(Scope::Whole)
+    }
+
+    fn cut_of(self: &Arc<Self>, scope: Scope) -> io::Result<HeldCut> {
         let mut sessions = self.core.sessions.lock();
         self.core.save(&mut sessions)?;
         let (mut cuts, replica) = (self.core.cuts.lock(), self.core.replica());
+        let (omission, head) = match scope {
+            Scope::Whole => (Omission::default(), replica.head.clone()),
+            Scope::Uncompacted => Omission::of(&replica)?,
+        };
         Ok(HeldCut {
             snapshots: Arc::clone(self),
             id: cuts.begin(&replica.tree),
-            head: replica.head.clone().into(),
+            head: head.into(),
+            scope,
+            omission: omission.into(),
         })
     }
 
     /// As [`Snapshots::cut`], on the thread that saves the state.
-    pub(super) async fn cut_aside(self: &Arc<Self>) -> io::Result<HeldCut> {
+    pub(super) async fn cut_aside(self: &Arc<Self>, scope: Scope) -> io::Result<HeldCut> {
         let snapshots = Arc::clone(self);
-        self.core.applier.run(move || snapshots.cut()).await
+        self.core.applier.run(move || snapshots.cut_of(scope)).await
     }
 
     /// Starts an export of the present state.
@@ -90,16 +104,37 @@ impl Snapshots {
 
     /// Returns a file that contains the applied entry at `index`. Writes one if necessary.
     pub(crate) async fn file(self: &Arc<Self>, index: Option<u64>) -> io::Result<Current> {
-        if let Some((_, earlier)) = self.current_since(index) {
+        self.file_of(Scope::Whole, index).await
+    }
+
+    /// Returns a file with all applied entries, and without the compacted history. Writes one if necessary.
+    pub(crate) async fn file_for_client(self: &Arc<Self>) -> io::Result<Current> {
+        let (scope, index) = {
+            let replica = self.core.replica();
+            let scope = if Omission::is_needed(&replica) { Scope::Uncompacted } else { Scope::Whole };
+            (scope, replica.applied.index())
+        };
+        self.file_of(scope, index).await
+    }
+
+    async fn file_of(self: &Arc<Self>, scope: Scope, index: Option<u64>) -> io::Result<Current> {
+        if let Some((_, earlier)) = self.current_since(scope, index) {
             earlier.check(&self.core.runtime).await;
-            self.forget_damaged();
+            self.forget_damaged(scope);
         }
         let mut backoff = Backoff::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         loop {
-            if let Some(current) = self.current_since(index) {
+            if let Some(current) = self.current_since(scope, index) {
                 return Ok(current);
             }
-            match self.cut_aside().await?.file().await {
+            let cut = match self.cut_aside(scope).await {
+                Err(error) if is_repairable(&error) => {
+                    self.core.damage.recover_from(error).await?;
+                    continue;
+                }
+                cut => cut?,
+            };
+            match cut.file().await {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {
                     let pause = backoff.exact();
                     tracing::warn!(?pause, %error, "it starts again");
@@ -114,17 +149,17 @@ impl Snapshots {
     /// than the state.
     pub(super) async fn useful(&self) -> io::Result<Option<Current>> {
         let applied = self.core.replica().applied.index();
-        self.forget_damaged();
-        match self.current_since(Some(self.log_purged.load(Ordering::Relaxed))) {
+        self.forget_damaged(Scope::Whole);
+        match self.current_since(Scope::Whole, Some(self.log_purged.load(Ordering::Relaxed))) {
             None => self.find(applied).await,
             current => Ok(current),
         }
     }
 
     /// Gives up the newest file if a check has failed, so that another one is written.
-    fn forget_damaged(&self) {
-        if let Some((_, file)) = self.current_since(None).filter(|(_, file)| file.is_damaged()) {
-            *self.current.lock() = None;
+    fn forget_damaged(&self, scope: Scope) {
+        if let Some((_, file)) = self.current_since(scope, None).filter(|(_, file)| file.is_damaged()) {
+            self.current.lock().remove(&scope);
             self.core.damage.note_repair(&format!("the snapshot {}", file.offer().name), "the state");
         }
     }
@@ -194,7 +229,7 @@ impl Snapshots {
         self.expiry.lock().add(file.clone(), self.core.runtime.now());
         let head = self.load(file.clone().into()).await;
         self.installed.store(0, Ordering::Relaxed);
-        self.set_current(head?, file)
+        self.set_current(Scope::Whole, head?, file)
     }
 
     /// Replaces the state with that of a snapshot atomically: the new state is loaded beside the old one, and
@@ -225,19 +260,19 @@ impl Snapshots {
     }
 
     /// Returns the newest file that this process wrote or installed, if it contains the entry at `index`.
-    fn current_since(&self, index: Option<u64>) -> Option<Current> {
+    fn current_since(&self, scope: Scope, index: Option<u64>) -> Option<Current> {
         let current = self.current.lock();
         let (head, name) =
-            current.as_ref().filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)?;
+            current.get(&scope).filter(|(head, _)| head.last_applied.map(|id| id.index) >= index)?;
         let file = self.expiry.lock().open(name, self.core.runtime.now())?;
         Some((head.clone(), file))
     }
 
-    fn set_current(&self, head: StateHead, file: SnapshotFile) -> io::Result<()> {
+    fn set_current(&self, scope: Scope, head: StateHead, file: SnapshotFile) -> io::Result<()> {
         let mut current = self.current.lock();
         // A newer state may have been installed while this one was being written.
-        if current.as_ref().is_none_or(|(newest, _)| newest.last_applied <= head.last_applied) {
-            *current = Some((head, file.offer().name.clone()));
+        if current.get(&scope).is_none_or(|(newest, _)| newest.last_applied <= head.last_applied) {
+            current.insert(scope, (head, file.offer().name.clone()));
         }
         self.expiry.lock().add(file.clone(), self.core.runtime.now());
         drop(current);
@@ -251,6 +286,8 @@ pub struct HeldCut {
     id: u64,
     /// Boxed, because each command of openraft's core has space for a snapshot and is moved several times.
     pub(super) head: Box<StateHead>,
+    scope: Scope,
+    omission: Box<Omission>,
 }
 
 impl HeldCut {
@@ -261,20 +298,23 @@ impl HeldCut {
         let write = async move {
             let (snapshots, disk) = (&self.snapshots, &self.snapshots.core.disk);
             let _writing = snapshots.writing.lock().await;
-            if let Some((_, file)) = snapshots.current_since(self.head.last_applied.map(|id| id.index)) {
+            if let Some((_, file)) =
+                snapshots.current_since(self.scope, self.head.last_applied.map(|id| id.index))
+            {
                 return Ok(file);
             }
             // After a crash, a file that is newer than the state is installed, which is slower than a sync.
             disk.store.sync().await?;
             let file = self.write(&disk.files).await?;
-            snapshots.set_current((*self.head).clone(), file.clone()).map(|()| file)
+            snapshots.set_current(self.scope, (*self.head).clone(), file.clone()).map(|()| file)
         };
         on_thread(&runtime, "snapshot-build", write).await
     }
 
     /// Writes a file in any directory. The error is `Interrupted` if the cut was lost in the meantime.
     pub(crate) async fn write(&self, files: &Arc<dyn Files>) -> io::Result<SnapshotFile> {
-        let name = SnapshotName::new(self.head.last_applied, self.snapshots.core.runtime.random_u64());
+        let name = SnapshotName::new(self.head.last_applied, self.snapshots.core.runtime.random_u64())
+            .with_scope(self.scope);
         let written = self.write_as(name, files).await;
         if written.is_err() {
             // The first error says more. The next start removes the file in any case.
@@ -303,7 +343,9 @@ impl HeldCut {
                 let lost = "the state was overwritten too fast, or replaced, while its snapshot was written";
                 return Err(io::Error::new(io::ErrorKind::Interrupted, lost));
             };
-            rows.iter().try_for_each(|row| writer.row(row))?;
+            rows.iter()
+                .filter(|row| !self.omission.contains(&row.key))
+                .try_for_each(|row| writer.row(row))?;
             written.store(writer.size(), Ordering::Relaxed);
             if is_last {
                 return writer.finish().await;

@@ -194,6 +194,17 @@ impl Versions {
         outdated
     }
 
+    /// Returns the versions that no state from `revision` on has, ascending by key and revision.
+    pub(super) fn ended_until(&self, revision: u64) -> impl Iterator<Item = (&RowKey, Kept)> {
+        let chains = self.rows.iter().merge_by(&self.removed, |one, other| one.0 <= other.0);
+        chains.flat_map(move |(key, chain)| {
+            let present = chain.at(revision).filter(|version| !version.is_removal());
+            let all = chain.older().chain([chain.newest().parts().0]);
+            all.take_while(move |kept| kept.version.revision <= revision && Some(kept.version) != present)
+                .map(move |kept| (key, kept))
+        })
+    }
+
     /// Returns the revisions of the last change up to `revision`, and of the first one after it.
     pub(super) fn changes_around(&self, revision: u64) -> (Option<u64>, Option<u64>) {
         let first = self.changes.partition_point(|change| change.revision <= revision);

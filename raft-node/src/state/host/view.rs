@@ -467,9 +467,9 @@ impl VersionedRows for View<&mut Replica> {
         }
     }
 
-    fn waive_retention(&mut self, revision: u64) {
+    fn compact(&mut self, revision: u64) {
         if self.timeline.level >= RETENTION_LEVEL {
-            self.timeline.waived = self.timeline.waived.max(revision);
+            self.timeline.compacted = self.timeline.compacted.max(revision);
         }
     }
 

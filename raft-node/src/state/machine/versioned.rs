@@ -251,10 +251,10 @@ pub trait VersionedRows: Rows + VersionsRead {
     /// version, beginning with format level 6, and cut to [`WRITER_SIZE_MAX`] bytes.
     fn set_writer(&mut self, _writer: Bytes) {}
 
-    /// Says that no client needs the last minutes of the history before `revision`. Its limits alone decide how
-    /// long these changes stay.
+    /// Says that clients may no longer see the history before `revision`. [`Node::backup`](crate::Node::backup) leaves it
+    /// out, and the limits alone decide how long it stays. The machine must hide it from its own readers.
     #[doc(hidden)]
-    fn waive_retention(&mut self, _revision: u64) {}
+    fn compact(&mut self, _revision: u64) {}
 
     /// Sets a byte that is part of the state.
     fn set_mark(&mut self, mark: u8);

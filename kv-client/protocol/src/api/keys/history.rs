@@ -58,7 +58,7 @@ pub struct ReadRequest {
     /// Data to return.
     #[serde(rename = "w")]
     pub what: Wanted,
-    /// Required freshness if the present state is read.
+    /// Required freshness. A stale read of an earlier revision may miss that it was compacted.
     #[serde(rename = "c")]
     pub consistency: Consistency,
 }

@@ -24,7 +24,7 @@ use rpc_core::runtime::{Instant, Runtime};
 use super::ClusterState;
 use super::faults::Faults;
 use crate::audit::Fault;
-use crate::machine::KvMachine;
+use crate::machine::{KvMachine, compaction};
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::{readiness, refusal, whole};
 use crate::service::admit::AdmissionState;
@@ -241,7 +241,8 @@ fn milliseconds(duration: std::time::Duration) -> u64 {
 /// time of the next one in milliseconds, which is 0 if there is none.
 fn history_counters(running: &Running) -> [(String, u64); 2] {
     let (oldest, time_ms) = running.node.look(|rows, _| {
-        let (oldest, mut next) = (rows.span().oldest, None);
+        let oldest = compaction::oldest(rows).unwrap_or(rows.span().oldest);
+        let mut next = None;
         rows.each_change(oldest, &mut |key, version| {
             next = Some((Bytes::copy_from_slice(key), *version));
             ControlFlow::Break(())

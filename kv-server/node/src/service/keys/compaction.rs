@@ -1,4 +1,4 @@
-//! Compactions for clients of etcd's API: see [`crate::machine::compaction`].
+//! Compactions that clients of etcd's API request: see [`crate::machine::compaction`].
 
 use kv_client_protocol::api::{KvError, Login};
 use kv_port::Error;

@@ -15,7 +15,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use crate::backup::{Backups, Question};
 use crate::machine::keys::{self, PLAIN_SIZE_FULL};
-use crate::machine::{KvMachine, follow};
+use crate::machine::{KvMachine, compaction, follow};
 use crate::service::Running;
 
 pub(in crate::service) async fn read_past(
@@ -43,12 +43,12 @@ pub(in crate::service) async fn read_past(
     {
         return Ok(PastReply::Page(page));
     }
-    let history = format!("the history begins at revision {}", span.oldest);
+    let oldest = node.look(|rows, _| compaction::oldest(rows)).map_err(disk)?;
+    let history = format!("the history begins at revision {oldest}");
     let Some(backups) = backups.get() else {
         return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
     };
-    let question =
-        Question { request, oldest: span.oldest, replaced_at: running.follow.relations().replaced_at };
+    let question = Question { request, oldest, replaced_at: running.follow.relations().replaced_at };
     Ok(match backups.lookups.page(&question, deadline.min(runtime.now() + WAIT_MAX)).await {
         PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
         reply => reply,
@@ -82,7 +82,7 @@ fn page(
     from: &Bytes,
     revision: u64,
 ) -> io::Result<Option<PastPage>> {
-    if rows.next_kept(revision) != revision || !follow::is_whole(rows) {
+    if compaction::next_readable(rows, revision)? != revision || !follow::is_whole(rows) {
         return Ok(None);
     }
     let (start, end) = (from.max(&keys.from), keys.to.as_deref());

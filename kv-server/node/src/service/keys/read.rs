@@ -18,7 +18,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
 use crate::machine::lease::EXPIRY_WRITER;
-use crate::machine::{follow, row_key};
+use crate::machine::{compaction, follow, row_key};
 use crate::replica::refusal;
 use crate::service::Running;
 use crate::service::admit::access;
@@ -123,12 +123,13 @@ pub(crate) async fn read(
         let (cluster, leader) = (running.lineage()?, running.other_leader());
         return Ok(ReadReply { items, count, next: None, revision, cluster, age: age(of), leader });
     }
-    // An earlier state does not change, so it does not matter which node reads it.
-    let consistency = if at.is_some() { Consistency::Stale } else { consistency.into() };
+    // An earlier state does not change, but this node may not know yet that it is compacted. A standby has no compactions.
+    let is_settled = at.is_some() && running.node.look(|rows, _| follow::standby(rows).is_some());
+    let consistency = if is_settled { Consistency::Stale } else { consistency.into() };
     let page = |rows: &dyn VersionsRead| {
         let span = rows.span();
         let revision = at.map_or(span.newest, |at| at.revision);
-        let kept = rows.next_kept(revision);
+        let kept = compaction::next_readable(rows, revision)?;
         if revision != kept {
             return Ok(Err((revision, span.first, kept)));
         }
@@ -175,7 +176,12 @@ type Versions = (Vec<(KeyVersion, Option<String>)>, bool, u64);
 
 fn versions_before(rows: &dyn VersionsRead, key: &Bytes, before: u64, limit: usize) -> io::Result<Versions> {
     let (mut versions, mut size) = (Vec::new(), 0);
+    let oldest = compaction::oldest(rows)?;
     let mut kept = rows.versions(&row_key(key));
+    // The version that exists at the oldest revision is the last one that clients may see.
+    let later_count = kept.partition_point(|version| version.revision > oldest);
+    let existed = kept.get(later_count).is_some_and(|version| !version.is_removal());
+    kept.truncate(later_count + usize::from(existed));
     kept.retain(|version| version.revision < before);
     if kept.is_empty()
         && let Some(found) = keys::find(rows, key, rows.span().newest)?
@@ -198,7 +204,7 @@ fn versions_before(rows: &dyn VersionsRead, key: &Bytes, before: u64, limit: usi
         let found = KeyVersion { item, revision: version.revision, time_ms: written.time_ms };
         versions.push((found, writer(&written)));
     }
-    Ok((versions, more, rows.span().oldest))
+    Ok((versions, more, oldest))
 }
 
 /// Returns the name of the user who wrote a version, if the store knows it.

@@ -56,12 +56,19 @@ impl Settled {
     }
 }
 
-/// Returns the answer to `transaction`, whose outcome is `record`.
+/// Returns the revision before which an attempt of `transaction` that begins now may show no values. A repeat thus reveals
+/// nothing that was compacted since its transaction, and a first attempt loses nothing to a compaction that overtakes it.
+pub(crate) fn hidden_before(running: &Running, transaction: &Transaction) -> u64 {
+    if reads(transaction) { running.compacted() } else { 0 }
+}
+
+/// Returns the answer to `transaction`, whose outcome is `record`. `compacted` is the result of [`hidden_before`].
 pub(crate) async fn settled(
     running: &Running,
     record: Record,
     transaction: &Transaction,
     increments: &Increments,
+    compacted: u64,
     deadline: Instant,
 ) -> Result<Settled, KvError> {
     let revision = record.revision;
@@ -77,7 +84,8 @@ pub(crate) async fn settled(
             }
             let branch = running.node.load(|rows| {
                 let (numbers, size) = (&mut Path::numbers(&path), &mut 0);
-                Results { rows, seen, numbers, size }.whole(transaction)
+                let has_values = seen >= rows.span().oldest.max(compacted);
+                Results { rows, seen, has_values, numbers, size }.whole(transaction)
             });
             let (mut branch, mut values) = branch.await.map_err(|_| KvError::Unknown)?;
             if branch.held && values.len() < increments.0.len() {
@@ -148,6 +156,8 @@ fn reads(transaction: &Transaction) -> bool {
 struct Results<'a> {
     rows: &'a dyn VersionsRead,
     seen: u64,
+    /// The state at `seen` can be read.
+    has_values: bool,
     numbers: &'a mut dyn Iterator<Item = u64>,
     /// Number of bytes in the answer so far.
     size: &'a mut usize,
@@ -175,7 +185,7 @@ impl Results<'_> {
 
     fn result(&mut self, operation: &Operation) -> io::Result<OperationResult> {
         Ok(match operation {
-            Operation::Get { .. } if self.seen < self.rows.span().oldest => OperationResult::Compacted,
+            Operation::Get { .. } if !self.has_values => OperationResult::Compacted,
             Operation::Get { keys, limit } => {
                 let page = Page::read(self.rows, keys, self.seen, *limit, Wanted::Values, self.size)?;
                 OperationResult::Got { items: page.items, more: page.next.is_some() }

@@ -253,10 +253,11 @@ pub(in crate::service) async fn commit(
         None => TransactionCommand::Transaction(transaction.clone()),
         Some(terms) => TransactionCommand::With(transaction.clone(), terms),
     };
+    let compacted = results::hidden_before(running, &transaction);
     let settled =
         proposal::commit(&running.node, attempt, command, sender, deadline).await.map_err(Error::from);
     reservation.complete(&settled);
-    Ok(results::settled(running, settled?, &transaction, &increments, deadline).await?)
+    Ok(results::settled(running, settled?, &transaction, &increments, compacted, deadline).await?)
 }
 
 /// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a

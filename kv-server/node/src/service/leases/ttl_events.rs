@@ -11,7 +11,7 @@ use rpc_core::runtime::Instant;
 
 use crate::machine::lease::EXPIRY_WRITER;
 use crate::machine::levels::LEVEL_EXPIRY_WRITER;
-use crate::machine::{follow, row_key};
+use crate::machine::{compaction, follow, row_key};
 use crate::service::Running;
 use crate::service::admit::access::may_read_range;
 use crate::service::keys::read::reach;
@@ -43,6 +43,9 @@ pub(crate) async fn find(
 }
 
 fn event(rows: &dyn VersionsRead, level: u8, change: &ChangeId) -> io::Result<TtlEvent> {
+    if compaction::next_readable(rows, change.revision)? != change.revision {
+        return Ok(TtlEvent::Unknown);
+    }
     let row = row_key(&change.key);
     let Some(before) = change.revision.checked_sub(1).filter(|before| rows.next_kept(*before) == *before)
     else {

@@ -104,7 +104,7 @@ impl Subscriber {
         Ok(self.register(id, &watch.keys, watch.selection, start))
     }
 
-    /// Adds a watch from a place on, as long as the history has it, whatever was compacted at the port.
+    /// Adds a watch from a place on. Its client relies on each previous value that it has selected.
     pub(crate) fn add_from(
         &mut self,
         id: i64,
@@ -113,7 +113,17 @@ impl Subscriber {
         from: Position,
     ) -> Result<(), Error> {
         let node = &self.hub.node;
-        node.look(|rows, _| check_kept(rows, from))?;
+        // The changes of the compacted revision itself are visible, but not the state before them.
+        let needed = if selection.previous { from.revision_before() } else { from.revision };
+        node.look(|rows, _| {
+            if needed < rows.span().newest {
+                let last = compaction::compacted(rows).map_err(Error::disk)?;
+                if needed < last {
+                    return Err(compacted(rows.next_kept(last)));
+                }
+            }
+            check_kept(rows, from)
+        })?;
         let pin = node.pin_at(from.revision_before()).map_err(|Compacted { begin }| compacted(begin))?;
         self.register(id, keys, selection, Some((from, pin)));
         Ok(())
@@ -233,6 +243,7 @@ impl Subscriber {
             self.unfinished = Some((turn, planner));
             return Ok(None);
         }
+        self.hub.check_not_compacted(turn.wanted)?;
         let (hub, feed) = (Arc::clone(&self.hub), Arc::clone(&turn.feed));
         let mut source = Source { hub, client: self.client, feed, pin: Arc::clone(&turn.pin) };
         let mut plan = turn.feed.shared_plan(turn.wanted);

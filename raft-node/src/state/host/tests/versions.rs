@@ -1,6 +1,7 @@
 //! Versioned rows: earlier states, changes, the limits of the history, restarts and snapshots.
 
 mod bulk;
+mod compaction;
 mod kept_changes;
 mod lost;
 mod memory;
@@ -28,7 +29,7 @@ use crate::state::levels::{LARGE_LEVEL, LEVEL, WRITERS_LEVEL};
 /// State machine whose commands are steps separated by semicolons: `set KEY LENGTH SEED`, `remove KEY`,
 /// `plain KEY` (a plain row, which has no revision), `derive KEY` (sets it to the plain row `p`, as the memo
 /// has it), `by WRITER`, `clear FROM TO` (removes a range), `untag TAG` (removes the rows that were set with this
-/// seed), `adopt KEY`, `next` (ends the revision), and `waive REVISION`. The detail has the number of rows for each `clear` and
+/// seed), `adopt KEY`, `next` (ends the revision), and `compact REVISION`. The detail has the number of rows for each `clear` and
 /// `untag`.
 struct Steps {
     limits: HistoryLimits,
@@ -73,7 +74,7 @@ impl StateMachine for Steps {
                     rows.set(key.as_bytes(), Option::clone(&plain).unwrap_or_default(), 0)?;
                 }
                 ["by", writer] => rows.set_writer(Bytes::copy_from_slice(writer.as_bytes())),
-                ["waive", revision] => rows.waive_retention(revision.parse().unwrap()),
+                ["compact", revision] => rows.compact(revision.parse().unwrap()),
                 ["plain", key] => rows.put(key.as_bytes(), Bytes::from_static(b"plain"))?,
                 _ => return Err(io::Error::other(format!("unknown step {step}"))),
             }

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client_protocol::api::Standby;
+use kv_client_protocol::api::{KvError, Standby};
+use kv_port::Error;
 use kv_port::watch::Position;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
@@ -16,9 +18,9 @@ use rpc_core::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
 
-use super::pages::{LOOKED_AT_MAX, each_change};
+use super::pages::{LOOKED_AT_MAX, Wanted, each_change};
 use super::registry::Registry;
-use crate::machine::{KvMachine, auth, follow};
+use crate::machine::{KvMachine, auth, compaction, follow};
 use crate::plant;
 use crate::service::admit::admission::Admission;
 use crate::service::admit::labels::Sender;
@@ -31,6 +33,8 @@ pub(crate) struct Hub {
     pub(super) admission: Arc<Admission>,
     /// Locked before the state of the node, never inside a read of it.
     registry: Mutex<Registry>,
+    /// Revision of the last compaction, as it was at least [`COMPACTION_GRACE_TICKS`] ago.
+    compacted: AtomicU64,
     /// Signal that the last watch is gone.
     emptied: Notify,
     /// Notified twice a second while the node hears no leader.
@@ -44,7 +48,15 @@ impl Hub {
         admission: Arc<Admission>,
     ) -> Self {
         let (emptied, leaderless) = (Notify::new(), Notify::new());
-        Self { node, runtime, admission, registry: Mutex::default(), emptied, leaderless }
+        Self {
+            node,
+            runtime,
+            admission,
+            registry: Mutex::default(),
+            compacted: AtomicU64::new(0),
+            emptied,
+            leaderless,
+        }
     }
 
     pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
@@ -54,6 +66,16 @@ impl Hub {
     /// Returns the number of watches of each client: long polls, ranges of wait sets, and those of the port's streams.
     pub(crate) fn watch_counts(&self) -> BTreeMap<Sender, u64> {
         self.registry().watch_counts()
+    }
+
+    /// Fails if an open watch has had its time for changes that are compacted.
+    pub(super) fn check_not_compacted(&self, wanted: Wanted) -> Result<(), Error> {
+        let compacted = self.compacted.load(Ordering::Relaxed);
+        if wanted.from < wanted.end && wanted.from.revision < compacted {
+            // A new watch can begin at the compacted revision.
+            return Err(KvError::Compacted { after: compacted - 1 }.into());
+        }
+        Ok(())
     }
 
     /// Starts the task.
@@ -70,6 +92,8 @@ impl Hub {
 
     async fn follow(self: Arc<Self>) {
         let mut checked_rights = 0;
+        // Revision of the last compaction at each of the latest ticks, oldest first.
+        let mut compactions = [0; COMPACTION_GRACE_TICKS];
         let mut tick = Box::pin(self.runtime.sleep(TICK));
         loop {
             let Some(seen) = self.registry().continue_following() else { return };
@@ -94,6 +118,10 @@ impl Hub {
                 () = self.emptied.notified() => {}
                 () = &mut tick => {
                     tick = Box::pin(self.runtime.sleep(TICK));
+                    self.compacted.fetch_max(compactions[0], Ordering::Relaxed);
+                    // The node notices a failed disk by itself.
+                    compactions[0] = self.node.look(|rows, _| compaction::compacted(rows)).unwrap_or_default();
+                    compactions.rotate_left(1);
                     if !self.node.hears_leader() {
                         self.leaderless.notify_waiters();
                     }
@@ -172,4 +200,7 @@ const RANGES_COMPARED_MAX: usize = 16_384;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the task looks for a leader, and reminds it of the watches.
 const TICK: Duration = Duration::from_millis(500);
+/// Number of ticks for which an open watch can still report compacted changes. Every watch is a moment behind the log, so a
+/// compaction at the current revision would otherwise cancel healthy ones.
+const COMPACTION_GRACE_TICKS: usize = 2;
 const _: () = assert!(TICK.as_millis() <= Node::<KvMachine>::WATCHERS_INTERVAL.as_millis());

@@ -285,7 +285,7 @@ impl Changed {
     }
 
     /// Drops the previous version if the change is at the `compacted` revision. A new watch can begin there, and must not
-    /// see what came before. Only a watch that was open then still gets earlier changes, and those are whole.
+    /// see what came before. Only a watch that was open then still gets earlier changes for a moment, and those are whole.
     pub(crate) fn after_compaction(self, compacted: u64) -> Self {
         Self { before: self.before.filter(|_| self.version.revision != compacted), ..self }
     }

@@ -47,9 +47,9 @@ fn a_budget_cuts_the_retention_short_and_says_so() {
 }
 
 #[test]
-fn the_retention_ends_for_waived_revisions_and_with_an_order() {
+fn the_retention_ends_for_compacted_revisions_and_with_an_order() {
     let host = retaining(AMPLE);
-    host.run(vec![submit(13, "waive 5")], 1);
+    host.run(vec![submit(13, "compact 5")], 1);
     assert_eq!((oldest(&host), host.history_use().cut_to_ms), (4, None));
     host.run(vec![order(14, &Order::Retain(None))], 1);
     assert_eq!((oldest(&host), host.history_use().cut_to_ms), (9, None));
