@@ -81,10 +81,9 @@ class PastPages(Source[Entry]):
     """The keys of a range as they were at one revision, in their order. `ask` calls `kv.read`."""
 
     def __init__(self, ask: Ask, keys: Mapping[str, Any], values: bool, stale: bool, revision: int) -> None:
-        if stale:
-            raise ValueError("stale cannot be combined with revision: the past is the same on all nodes")
         super().__init__(ask, keys, to_revision("revision", revision))
-        self._request = {"k": keys, "r": {"r": self.revision}, "n": PAGE_KEYS, "w": "v" if values else "k", "c": "l"}
+        wanted = "v" if values else "k"
+        self._request = {"k": keys, "r": {"r": self.revision}, "n": PAGE_KEYS, "w": wanted, "c": "s" if stale else "l"}
 
     async def fetch(self) -> bool:
         while self._request and not self.waiting:

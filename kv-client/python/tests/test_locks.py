@@ -216,6 +216,7 @@ class History(WithClient):
         then = self.kv.txn(put={f"past/{name}": name for name in "abc"}).revision
         self.kv.txn(put={"past/a": "new", "past/d": "new"}, delete=["past/c"])
         self.assertEqual(self.kv.get("past/a", revision=then), (b"a", then, then, 0))
+        self.assertEqual(self.kv.get("past/a", revision=then, stale=True).value, b"a")
         self.assertIsNone(self.kv.get("past/d", revision=then).value)
         with mock.patch.object(history, "PAGE_KEYS", 2):
             listing = self.kv.list("past/", revision=then)
@@ -225,4 +226,3 @@ class History(WithClient):
     def test_bad_input_is_one_sentence(self) -> None:
         self.assertRaisesRegex(ValueError, "limit must be at least 1", self.kv.history, "k", limit=0)
         self.assertRaisesRegex(TypeError, "revision must be a revision", self.kv.get, "k", revision="7")
-        self.assertRaisesRegex(ValueError, "stale cannot be combined", self.kv.list, revision=1, stale=True)
