@@ -322,21 +322,6 @@ tests:
         exp_samples:
           - { labels: '{alertname="KvBackupUnverified", job="kv-etcd"}', value: 1 }
 
-  - name: an empty cluster finds earlier backups, until they are moved away
-    interval: 1m
-    input_series:
-      - { series: 'up{job="kv-etcd", instance="a"}', values: '1x30' }
-      - { series: 'kv_ready{job="kv-etcd", instance="a"}', values: '1x30' }
-      - { series: 'kv_backup_earlier_clusters{job="kv-etcd", instance="a"}', values: '1x10 0x20' }
-    promql_expr_test:
-      - expr: *firing
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{alertname="KvBackupOfEarlierCluster", job="kv-etcd"}', value: 1 }
-      - expr: *firing
-        eval_time: 20m
-        exp_samples: []
-
   - name: a node without backup_to becomes the leader
     interval: 1m
     input_series:

@@ -145,6 +145,10 @@ struct State {
     /// The first search at the further addresses has not ended.
     is_searching: bool,
     has_given_up: bool,
+    /// See [`StartupSettings::objection`].
+    objection: Option<String>,
+    /// End of an order to start over. It is never stored, so that it cannot reach a later accident.
+    starts_over_until: Option<Instant>,
     /// The node has decided to start Raft, which may not run yet.
     is_launching: bool,
 }
@@ -282,6 +286,8 @@ impl Lifecycle {
                 asking: BTreeSet::new(),
                 is_searching: !settings.further.is_empty(),
                 has_given_up: false,
+                objection: settings.objection.clone(),
+                starts_over_until: None,
                 is_launching: false,
             }),
             settings,

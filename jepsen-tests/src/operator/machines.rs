@@ -387,6 +387,7 @@ impl Machines {
             },
             server: ServerConfig::new(node, Security::insecure()),
             folder: self.get(number).volume.folder(),
+            evidence: None,
             standing,
             replace_lost: self.layout.replace_lost,
             rebuild: false,

@@ -63,6 +63,7 @@ impl Machine {
             server: ServerConfig::new(config, Security::insecure()),
             options: Options::default(),
             folder,
+            evidence: None,
             standing: standing.map_err(|error| format!("{error:?}"))?,
             replace_lost: true,
             rebuild: false,

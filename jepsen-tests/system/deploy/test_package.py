@@ -61,6 +61,7 @@ def test_the_package_is_installed_reloaded_updated_and_purged(rig: Rig) -> None:
     node = debian.start()
     assert debian.run("kv-client --config /tmp/cluster/admin/client.toml get greeting --timeout 30s") == "hello"
     debian.stop(node)
+    debian.run("test -s /etc/kv/evidence/node-1")
 
     rig.say("an update and a removal keep the settings, and a purge keeps the data")
     debian.install(next_version(rig, package))

@@ -131,6 +131,26 @@ def test_a_failed_restore_starts_no_node(rig: Rig) -> None:
     type_in(rig, "lose 3", BY_HAND, f"if {restore}then exit 1; fi", '[ ! -e "$machine/pid" ]', lost)
 
 
+# Without a target, only the files beside the settings show the earlier cluster.
+WITHOUT_BACKUPS = 'sed -i /^backup_to/d "$machine/kv-server.toml"\n'
+UNMOUNT = 'systemctl stop; mv "$machine/data" "$machine/volume"; : > "$machine/log"\n'
+MOUNT = 'systemctl stop; rm -r "$machine/data"; mv "$machine/volume" "$machine/data"\n'
+START = "systemctl start\n"
+WAITS = """
+until grep 'was a member of cluster' "$machine/log"; do sleep 0.2; done
+if kv-client put accident yes --timeout 1s; then exit 1; fi
+"""
+
+
+@pytest.mark.gate
+def test_nodes_without_volumes_wait_for_them_or_for_one_order(rig: Rig) -> None:
+    [start_over] = blocks("Start over")
+    accident = [everywhere(UNMOUNT), everywhere(START), WAITS]
+    is_new = "kv-client cas greeting --absent hello"
+    again = [*accident, everywhere(MOUNT), everywhere(START)]
+    type_in(rig, everywhere(WITHOUT_BACKUPS), *accident, start_over, is_new, "rm -r kv-cluster/*/volume", *again)
+
+
 def upgrade_then(rig: Rig, released: Path, *steps: str) -> None:
     """Upgrades a cluster of the previous release with its level held. The steps must lead back to that release."""
     [upgrade] = blocks("Upgrade", "upgrade")

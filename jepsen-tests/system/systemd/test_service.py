@@ -93,6 +93,14 @@ def test_the_service_is_installed_and_maintained(rig: Rig) -> None:
         node.boot()
     site.check()
 
+    rig.say("all volumes are lost")
+    site.everywhere("systemctl stop kv-server", f"rm -r {DATA}/*", "systemctl start kv-server")
+    site.wait_for_status("an earlier cluster may have existed")
+    [start_over] = guide.blocks("disaster-recovery", "Start over")
+    first.run(start_over)
+    site.greet()
+    site.check()
+
 
 @pytest.mark.parametrize("folder", ["/var/backups/kv-server", "/var/tmp/backups", "/home/kv 100%"])
 def test_backups_work_as_init_prints_and_outlast_the_service(rig: Rig, folder: str) -> None:

@@ -173,14 +173,6 @@ groups:
           summary: "The backups of {{ $labels.job }} lack more than the last 5 minutes."
           description: Run `kv-client status` for the reason. Check the target, its credentials and its free space.
 
-      - alert: KvBackupOfEarlierCluster
-        expr: max by (job, namespace) (kv_backup_earlier_clusters{job=~".*kv-etcd.*"}) > 0
-        for: 1m
-        labels: { severity: critical }
-        annotations:
-          summary: "{{ $labels.job }} began empty, but its target has backups of an earlier cluster."
-          description: All volumes may have been lost. Run `kv-client status` for the command that restores the data.
-
       # Only nodes with `backup_to` count failures, and only the one that uploads reports an age.
       - alert: KvBackupNotRunning
         expr: >

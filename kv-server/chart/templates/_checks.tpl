@@ -62,7 +62,7 @@
   {{- fail "restore.until cannot be combined with restore.fromClaim" -}}
 {{- end -}}
 
-{{- $own := list "id" "name" "members" "size" "join" "listen" "data" "key_file" "replace_lost" "config" "endpoints"
+{{- $own := list "id" "name" "members" "size" "join" "listen" "data" "evidence_dir" "key_file" "replace_lost" "config" "endpoints"
   "http" "http_advertise" "http_metrics" "http_tls_cert" "http_tls_key" "http_client_ca" "http_insecure" "http_split_horizon"
   "backup_to" "backup_key_file" "backup_credentials_file" "allow_etcd_rollback" -}}
 {{/* The server ignores a variable that it does not know, so a misspelt setting would have no effect. */}}

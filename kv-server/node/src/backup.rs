@@ -151,7 +151,6 @@ impl Backups {
                 biased;
                 () = self.wait_until_leading(false) => {}
                 () = uploader.run() => {}
-                () = self.report_earlier_clusters() => {}
             }
             progress.set_uploading(false);
         }

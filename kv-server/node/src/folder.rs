@@ -19,6 +19,7 @@ mod rebuilds;
 mod records;
 mod seal;
 mod start;
+mod start_over;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ pub use self::error::FolderError;
 pub use self::etcd_members::EtcdMembers;
 pub use self::records::{EtcdMembership, Record};
 pub use self::start::{Import, Plan};
+pub use self::start_over::Occupant;
 pub use self::state::FolderState;
 pub use self::volume::{DiskSpace, Volume};
 

@@ -1,14 +1,17 @@
 //! Starts a node from its data directory, and runs it until it stops. The binary and the simulation both run this.
 //!
 //! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
-//! from then on. This module supplies their settings, re-adds a node that lost its data (`rejoin`), and says what
+//! from then on. This module supplies their settings, keeps nodes from starting empty by accident (`bootstrap`,
+//! `evidence`), re-adds a node that lost its data (`rejoin`), and says what
 //! an operator has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`),
 //! and may give up damaged data for a copy from the others (`rebuild`, `old_copies`).
 //!
 //! This module parses no flags, and prints nothing itself.
 
 mod advice;
+mod bootstrap;
 mod ending;
+mod evidence;
 mod force;
 mod notice;
 mod old_copies;
@@ -22,7 +25,7 @@ mod setup;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join5;
+use futures_util::future::{join, join5};
 use raft_node::disk::Disk;
 use raft_node::resolver::NameCache;
 use raft_node::startup::{Decision, Refusal, StartupSettings};
@@ -31,6 +34,7 @@ use rpc_core::runtime::BoxFuture;
 
 pub use self::advice::{Advice, Notice};
 use self::ending::Ending;
+pub use self::evidence::Evidence;
 pub use self::setup::{StartupConfig, Surroundings};
 use crate::server::{Options, Server, StartError};
 
@@ -78,6 +82,9 @@ impl StartupConfig {
             Err(error) => return Err(StartError::Disk(error)),
         }
 
+        // An order holds only for the process that was running when it was given.
+        self.folder.take_start_over().map_err(StartError::Disk)?;
+
         let listen = socket.local_addr();
         let startup = StartupSettings {
             listen_time: if listen.ip().is_loopback() {
@@ -88,6 +95,7 @@ impl StartupConfig {
             home: standing.home.clone(),
             awaits_restore: standing.awaits_restore,
             has_set_aside: standing.has_set_aside,
+            objection: bootstrap::first_objection(self),
             is_forced: standing.is_forced,
             needs_majority: standing.has_taken_over,
             further: self.unlisted(),
@@ -179,7 +187,7 @@ impl StartupConfig {
         Box::pin(async move {
             let duties = async {
                 join5(
-                    serving::attend(&startup, &server),
+                    join(bootstrap::guard(&startup, &server), serving::attend(&startup, &server)),
                     rejoin::take_place(&startup, &server),
                     reach::keep_explaining(&startup, &server),
                     old_copies::delete_spare(&startup, &server),

@@ -255,12 +255,11 @@ fn users_are_restored_to_a_time_and_leases_end_there() {
     });
 }
 
-/// Returns a site whose nodes have all lost their data after a write, once its empty cluster warns about that.
+/// Returns a site whose nodes have all lost their data after a write, and have started over.
 async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
     let site = Site::new(cluster, Schedule::default()).await;
     set(&site.client(), "k", "v").await;
     site.backed_up().await;
-    assert!(site.status().await.earlier_clusters.is_empty());
 
     for node in ALL {
         site.cluster.crash(node);
@@ -271,13 +270,11 @@ async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
         site.back_up(node);
     }
     site.backed_up().await;
-    let warns = async || (site.status().await.earlier_clusters == [site.series.to_string()]).then_some(());
-    site.cluster.eventually("the warning", warns).await;
     site
 }
 
 #[test]
-fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quiet() {
+fn a_cluster_that_has_started_over_keeps_the_earlier_backups() {
     on_idle_cluster(1, 3, async |cluster: Cluster| {
         let site = after_loss_of_all_volumes(cluster).await;
         // Not even a higher revision makes the new cluster pass for the latest.
@@ -296,26 +293,6 @@ fn an_empty_cluster_reports_and_keeps_earlier_backups_and_a_restored_one_is_quie
 
         site.restore(Until::Latest).await;
         assert_eq!(site.cluster.get(1, "k").await, Some(key("v")));
-        for node in ALL {
-            site.back_up(node);
-        }
-        for _ in 0..3 {
-            site.backed_up().await;
-            assert!(site.status().await.earlier_clusters.is_empty());
-        }
-    });
-}
-
-#[test]
-fn the_warning_ends_when_the_earlier_backups_are_moved_away() {
-    on_idle_cluster(2, 3, async |cluster: Cluster| {
-        let site = after_loss_of_all_volumes(cluster).await;
-        let (archive, earlier) = site.catalogue().await;
-        for artifact in earlier.artifacts().collect::<Vec<_>>() {
-            artifact.remove(&archive).await.unwrap();
-        }
-        let is_quiet = async || site.status().await.earlier_clusters.is_empty().then_some(());
-        site.cluster.eventually("the end of the warning", is_quiet).await;
     });
 }
 

@@ -17,6 +17,7 @@
 //! | --- | --- | --- |
 //! | empty | a listed node has a cluster, or a cluster claims it | join |
 //! | | all listed nodes are empty, with the same list and token, and none has met a cluster with data, or all have set data aside | the lowest id founds |
+//! | | the same, but one has an objection: evidence of an earlier cluster outside its folder | wait for the order to start over |
 //! | restored | a cluster with a quorum that began with the same state | leave, and join it |
 //! | | a premature cluster | treat it as an empty node, or wait if it may have more writes |
 //! | | any other cluster with a quorum | refuse, and from then on need the word of all members |

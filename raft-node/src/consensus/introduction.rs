@@ -90,6 +90,13 @@ pub(crate) struct NodeInfo {
     /// Cluster with data that this empty node has met.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) known_cluster: Option<u128>,
+    /// See [`StartupSettings::objection`](crate::startup::StartupSettings::objection). Version 0.1.5 and earlier ones do not
+    /// send this field and the next.
+    #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) objection: Option<String>,
+    /// An operator has just ordered this empty node to give up all earlier clusters.
+    #[serde(rename = "so", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) starts_over: bool,
     #[serde(rename = "y")]
     pub(crate) ancestry: Option<Ancestry>,
     /// Applied membership.

@@ -243,7 +243,8 @@ fn is_final(decision: &Decision) -> bool {
 fn phase_of(wait: &Wait) -> Phase {
     match wait {
         Wait::Founders(absent) | Wait::Restorers(absent) | Wait::Heirs(absent) => {
-            Phase::Forming { missing: absent.iter().map(|member| member.number).collect() }
+            let missing = absent.iter().filter(|member| !member.obstacle.yields_to_order());
+            Phase::Forming { missing: missing.map(|member| member.number).collect() }
         }
         Wait::Listening
         | Wait::OtherState(_)

@@ -72,6 +72,9 @@ impl Lifecycle {
             .known_cluster
             .as_ref()
             .filter(|known| identity.cluster.is_none() && known.token == self.settings.token);
+        let is_empty = identity.cluster.is_none();
+        let objection = self.lock().objection.clone();
+        let starts_over = self.lock().starts_over_until.is_some_and(|until| self.runtime.now() < until);
         NodeInfo {
             process: self.start.process,
             token: self.settings.token.clone(),
@@ -86,6 +89,8 @@ impl Lifecycle {
             contents: self.knows_descendant(&head, other).then(|| self.host.contents().ok()).flatten(),
             has_set_aside: self.settings.has_set_aside,
             known_cluster: known.map(|known| known.cluster),
+            objection: objection.filter(|_| is_empty),
+            starts_over: starts_over && is_empty,
             ancestry: identity.ancestry.clone(),
             membership: head.membership.nodes().filter(|_| !has_departed).map(member_info).collect(),
             membership_since: LogPosition::from(*head.membership.log_id()),

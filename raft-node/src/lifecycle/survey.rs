@@ -135,6 +135,18 @@ impl Lifecycle {
         self.lock().has_given_up = true;
     }
 
+    /// Replaces this node's objection to founding a cluster.
+    pub(crate) fn set_objection(self: &Arc<Self>, objection: Option<String>) {
+        self.lock().objection = objection;
+        self.consider();
+    }
+
+    /// Overrules the evidence of earlier clusters at all founders, for [`ORDER_TIME`].
+    pub(crate) fn start_over(self: &Arc<Self>) {
+        self.lock().starts_over_until = Some(self.runtime.now() + ORDER_TIME);
+        self.consider();
+    }
+
     fn forget_rival(self: &Arc<Self>) {
         if self.identity().rival.is_some() && !self.has_left() && self.hears_leader() {
             self.amend_identity(|identity| {
@@ -170,5 +182,7 @@ impl Lifecycle {
 
 /// Time between two rounds of questions, unless a cluster is about to begin.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which an order to start over holds. The lowest founder asks many times in it.
+const ORDER_TIME: Duration = Duration::from_secs(2);
 /// Number of open questions from which callers are not asked.
 const ASKING_MAX: usize = 64;

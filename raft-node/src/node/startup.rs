@@ -101,6 +101,18 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.give_up_absent();
     }
 
+    /// Replaces the node's [objection](crate::startup::StartupSettings::objection) to founding a cluster.
+    #[doc(hidden)]
+    pub fn set_objection(&self, objection: Option<String>) {
+        self.lifecycle.set_objection(objection);
+    }
+
+    /// Lets empty founders begin a cluster although an earlier one has existed. The order lapses after two seconds.
+    #[doc(hidden)]
+    pub fn start_over(&self) {
+        self.lifecycle.start_over();
+    }
+
     /// Returns the cluster to which the node returns without an operator, until it has its place there.
     #[doc(hidden)]
     pub fn rejoining(&self) -> Option<Home> {

@@ -21,8 +21,19 @@ pub(super) fn tip(table: &[Guess], path: &str, word: &str) -> Option<String> {
 }
 
 /// Commands of `kv-server` that can mean nothing else.
-pub(super) const SERVER_COMMANDS: &[&str] =
-    &["dev", "run", "init", "etcd", "inspect", "verify", "recover", "set-aside", "hand-back", "keygen"];
+pub(super) const SERVER_COMMANDS: &[&str] = &[
+    "dev",
+    "run",
+    "init",
+    "etcd",
+    "inspect",
+    "verify",
+    "recover",
+    "set-aside",
+    "start-over",
+    "hand-back",
+    "keygen",
+];
 
 pub(super) const COMMANDS: &[Guess] = &[
     guess(&[], "rm remove unset unlink erase hdel getdel", "`kv-client delete KEY` removes a key"),

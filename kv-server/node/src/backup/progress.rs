@@ -38,7 +38,6 @@ struct State {
     /// Last error of each kind of [`Work`], until it succeeds.
     errors: [Option<String>; 3],
     failure_count: u64,
-    earlier_clusters: Vec<String>,
     series: Option<Series>,
     /// `None` unless this node verifies.
     verification: Option<Verification>,
@@ -116,11 +115,6 @@ impl Progress {
         verification.problem = Some(reason);
     }
 
-    /// Sets [`BackupStatus::earlier_clusters`]. Returns whether they have changed.
-    pub(super) fn set_earlier_clusters(&self, series: &[String]) -> bool {
-        std::mem::replace(&mut self.lock().earlier_clusters, series.to_vec()) != series
-    }
-
     pub(super) fn succeeded(&self, work: Work) {
         if self.lock().errors[work as usize].take().is_some() {
             tracing::info!(?work, "backups work again");
@@ -155,7 +149,6 @@ impl Progress {
             status.error = status.error.or_else(|| verification.problem.clone());
         }
         status.moved_to = state.series.filter(|series| series.rollbacks > 0).map(|series| series.to_string());
-        status.earlier_clusters.clone_from(&state.earlier_clusters);
         status
     }
 

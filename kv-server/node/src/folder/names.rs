@@ -20,6 +20,8 @@ pub const TAKEOVER_RECORD: &str = "ETCD-TAKEOVER";
 pub const IMPORT_TAG: &str = "member/snap/TAKEN-OVER";
 /// Record of `--force-new-cluster`.
 pub const FORCE_RECORD: &str = "FORCE-NEW-CLUSTER";
+/// Order of `kv-server start-over`, until the running node has taken it.
+pub const START_OVER: &str = "START-OVER";
 /// File that keeps etcd out. etcd 3.4 to 3.7 take it for the folder of their former proxy mode, and exit before they open
 /// anything. So `member/` can stay as it is, and deleting it does not lift the fence.
 pub const FENCE: &str = "proxy";
@@ -43,10 +45,27 @@ pub(super) const TEMPORARY: &str = "new";
 
 /// Returns whether a name may stay in a folder that is restored.
 pub(super) fn is_bystander(name: &str) -> bool {
-    let kept =
-        [LOST_AND_FOUND, LOCK, AWAITS_RESTORE, FORCE_RECORD, FENCE, PLAIN_PEERS, CLUSTER_KEY, FIXTURES];
-    let records =
-        [MARK_RECORD, TAKEOVER_RECORD, FORCE_RECORD, FENCE, PLAIN_PEERS, UNFINISHED, AWAITS_RESTORE];
+    let kept = [
+        LOST_AND_FOUND,
+        LOCK,
+        AWAITS_RESTORE,
+        START_OVER,
+        FORCE_RECORD,
+        FENCE,
+        PLAIN_PEERS,
+        CLUSTER_KEY,
+        FIXTURES,
+    ];
+    let records = [
+        MARK_RECORD,
+        TAKEOVER_RECORD,
+        FORCE_RECORD,
+        FENCE,
+        PLAIN_PEERS,
+        UNFINISHED,
+        AWAITS_RESTORE,
+        START_OVER,
+    ];
     let is_leftover =
         name.split_once('.').is_some_and(|(stem, end)| end == TEMPORARY && records.contains(&stem));
     // Releases before format level 10 moved damaged data there.

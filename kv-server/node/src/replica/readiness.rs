@@ -75,6 +75,12 @@ pub(crate) fn phase_text(node: &Node<KvMachine>, phase: &Phase) -> String {
         {
             AWAITS_RESTORE.to_owned()
         }
+        Decision::Wait(Wait::Founders(absent))
+            if matches!(phase, Phase::Forming { .. })
+                && absent.iter().all(|it| it.obstacle.yields_to_order()) =>
+        {
+            AWAITS_ORDER.to_owned()
+        }
         Decision::Wait(Wait::Cluster | Wait::Founder | Wait::Founders(_)) => phase.to_string(),
         Decision::Wait(wait) if !matches!(phase, Phase::Draining | Phase::Stopped(_)) => wait.to_string(),
         _ => phase.to_string(),
@@ -87,3 +93,5 @@ fn has_failed(status: &Status) -> bool {
 
 const AWAITS_RESTORE: &str = "waiting for restored data: complete `kv-server restore` or `recover`, or run \
                               `kv-server set-aside` to start empty. The node's log has the steps";
+const AWAITS_ORDER: &str = "all members are empty, but an earlier cluster may have existed: mount their volumes, \
+                            restore a backup, or run `kv-server start-over`. The node's log has the steps";

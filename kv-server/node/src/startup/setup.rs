@@ -14,6 +14,7 @@ use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::advice::Notice;
+use super::evidence::Evidence;
 use crate::folder::{DataFolder, Standing};
 use crate::server::{Options, ServerConfig};
 
@@ -61,6 +62,8 @@ pub struct StartupConfig {
     pub options: Options,
     /// Data folder.
     pub folder: DataFolder,
+    /// Record of the node's cluster outside that folder, if it keeps one.
+    pub evidence: Option<Evidence>,
     /// Result of [`DataFolder::prepare`].
     pub standing: Standing,
     /// An empty node replaces the member whose data it has lost, and a node sets data aside that it cannot repair.

@@ -6,3 +6,4 @@ pub(crate) mod init;
 pub(crate) mod keygen;
 pub(crate) mod manual;
 pub(crate) mod offline;
+pub(crate) mod start_over;

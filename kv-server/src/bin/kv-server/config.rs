@@ -101,6 +101,13 @@ pub(crate) struct RunArgs {
     /// It is created if it is missing, and locked while it is in use.
     #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<String>,
+    /// Directory in which this node records that it has had a cluster [default: `evidence` beside a settings file with
+    /// `relative_to_file`, as from `init`]
+    ///
+    /// Keep it off the data volume. If all members then start with empty data directories, they wait for
+    /// `kv-server start-over` instead of serving an empty store.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) evidence_dir: Option<String>,
     /// With an empty data directory, wait to be added to a running cluster instead of forming a new one
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) join: Option<String>,
@@ -325,6 +332,7 @@ pub(crate) struct RunConfig {
     pub(crate) audit_file: Option<PathBuf>,
     pub(crate) quota_file: Option<QuotaFile>,
     pub(crate) data: PathBuf,
+    pub(crate) evidence_dir: Option<PathBuf>,
     /// File with the cluster's key, for commands that are shown to the user.
     pub(crate) key_file: Option<PathBuf>,
     /// Keys in that file.
@@ -457,6 +465,7 @@ impl RunConfig {
             audit_file,
             quota_file: settings.quota_file.checked(QuotaFile::open)?,
             data,
+            evidence_dir: settings.evidence_dir.get()?,
             key_file,
             keys,
             members_only,

@@ -31,7 +31,7 @@ const GUESSES: &[(&str, &str)] = &[
 ];
 
 /// Commands and options that replace or discard data. A similar spelling is no reason to suggest them.
-const DESTRUCTIVE: &str = "set-aside hand-back recover restore --rebuild --drop-old --force --yes";
+const DESTRUCTIVE: &str = "set-aside start-over hand-back recover restore --rebuild --drop-old --force --yes";
 
 /// Replaces the tips of clap, which compares only spellings.
 pub(crate) fn advise(mut error: clap::Error) -> clap::Error {

@@ -10,7 +10,7 @@
 //! - `config`: flags, variables and TOML become one value
 //! - `process`: threads, signals, the log and exit codes
 //! - `node`: `run`, with its ports and its advice
-//! - `commands`: `dev`, `init`, `keygen`, and the commands for stopped nodes
+//! - `commands`: `dev`, `init`, `keygen`, `start-over`, and the commands for stopped nodes
 //! - `as_etcd`: etcd's flags, and the takeover of its folder
 //! - `guesses`: tips for commands that do not exist
 //! - `reference`: generates pages of the manual, in tests
@@ -33,7 +33,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use rpc_core::plant;
 
-use self::commands::{check, dev, init, keygen, manual, offline};
+use self::commands::{check, dev, init, keygen, manual, offline, start_over};
 use self::node::run;
 use self::process::{allocator, exit, output};
 
@@ -80,6 +80,8 @@ enum Verb {
     Recover(offline::RecoverArgs),
     /// Move the data of a stopped node into a subdirectory, so that the node starts empty
     SetAside(offline::set_aside::SetAsideArgs),
+    /// Let running, empty nodes bootstrap a new cluster although an earlier one has existed
+    StartOver(start_over::StartOverArgs),
     /// Let etcd start in a data directory again, without the writes since the swap
     HandBack(offline::hand_back::HandBackArgs),
     /// Create or change the key that a cluster and its clients share
@@ -136,6 +138,7 @@ fn main() -> ExitCode {
         Verb::Restore(args) => offline::restore(args),
         Verb::Recover(args) => offline::recover(args),
         Verb::SetAside(args) => offline::set_aside::set_aside(&args),
+        Verb::StartOver(args) => start_over::start_over(&args),
         Verb::HandBack(args) => offline::hand_back::hand_back(&args),
         Verb::Keygen(args) => keygen::keygen(args),
         Verb::Completions(args) => manual::completions(&args, Cli::command()),

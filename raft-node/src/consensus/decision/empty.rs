@@ -88,10 +88,16 @@ fn found(facts: &Facts<'_>) -> Decision {
         if *number == facts.own.number { Some(&facts.own) } else { facts.peer_at(address) }
     };
     // An empty folder alone is no order: its volume may not be mounted.
-    let is_given_up = facts.members.iter().all(|it| founder_at(it).is_some_and(|it| it.info.has_set_aside));
+    let consent = if facts.members.iter().filter_map(founder_at).any(|it| it.info.starts_over) {
+        Consent::StartOver
+    } else if facts.members.iter().all(|it| founder_at(it).is_some_and(|it| it.info.has_set_aside)) {
+        Consent::SetAside
+    } else {
+        Consent::None
+    };
     for listed @ (number, address) in facts.members {
         let founder = founder_at(listed).ok_or(Obstacle::Silent);
-        match founder.and_then(|it| check_founder(&facts.own, *number, it, is_given_up)) {
+        match founder.and_then(|it| check_founder(&facts.own, *number, it, consent)) {
             Ok(incarnation) => incarnations.push(incarnation),
             Err(obstacle) => absent.push(Absent { number: *number, address: address.clone(), obstacle }),
         }
@@ -109,9 +115,18 @@ fn found(facts: &Facts<'_>) -> Decision {
     Decision::Found(incarnations)
 }
 
-/// Returns the incarnation of `other`, if it can be the founder with this number. `is_given_up` means that all founders have
-/// set data aside.
-fn check_founder(own: &Report, number: u64, other: &Report, is_given_up: bool) -> Result<u128, Obstacle> {
+/// Extent to which an operator has given up earlier clusters.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Consent {
+    None,
+    /// All founders have set data aside. That may have been long ago, so it overrules no objection.
+    SetAside,
+    /// One founder has the order to start over.
+    StartOver,
+}
+
+/// Returns the incarnation of `other`, if it can be the founder with this number.
+fn check_founder(own: &Report, number: u64, other: &Report, consent: Consent) -> Result<u128, Obstacle> {
     if other.lacks_token(own.info.token.as_ref()) || !other.is_terse && other.info.token != own.info.token {
         return Err(Obstacle::Token);
     }
@@ -121,7 +136,7 @@ fn check_founder(own: &Report, number: u64, other: &Report, is_given_up: bool) -
     if other.info.is_restoring {
         return Err(Obstacle::AwaitsRestore);
     }
-    if let Some(cluster) = other.info.known_cluster.filter(|_| !is_given_up) {
+    if let Some(cluster) = other.info.known_cluster.filter(|_| consent == Consent::None) {
         return Err(Obstacle::KnowsCluster(cluster));
     }
     if other.number != number {
@@ -130,6 +145,9 @@ fn check_founder(own: &Report, number: u64, other: &Report, is_given_up: bool) -
     // With another list, it could found a second cluster.
     if other.numbers != own.numbers {
         return Err(Obstacle::List(other.numbers.clone()));
+    }
+    if let Some(objection) = other.info.objection.as_ref().filter(|_| consent != Consent::StartOver) {
+        return Err(Obstacle::Objection(objection.clone()));
     }
     Ok(other.name.incarnation)
 }

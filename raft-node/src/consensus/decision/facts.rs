@@ -27,6 +27,9 @@ pub struct StartupSettings {
     pub awaits_restore: bool,
     /// The folder holds data that was set aside. So it is the member's real one, and no mount point without its volume.
     pub has_set_aside: bool,
+    /// Reason outside the folder against founding a cluster, as the predicate of a sentence about the node. It keeps no node
+    /// from joining one, and the program can change it later.
+    pub objection: Option<String>,
     /// Cluster to which an empty node returns, after its folder was set aside.
     pub home: Option<Home>,
     /// An operator wants the node to go on without members that are gone.

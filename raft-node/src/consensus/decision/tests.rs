@@ -186,6 +186,22 @@ fn a_remembered_cluster_is_given_up_only_if_all_founders_have_set_data_aside() {
 }
 
 #[test]
+fn an_objection_of_any_founder_yields_only_to_the_order_and_stops_no_join() {
+    let objects = |node: Report| node.with(|info| info.objection = Some("sees backups".to_owned()));
+    let emptied = |number| empty(number, ALL).with(|info| info.has_set_aside = true);
+    let ordered = || emptied(2).with(|info| info.starts_over = true);
+    assert_eq!(
+        obstacles(decision(&emptied(1), &[emptied(2), objects(emptied(3))])),
+        [(3, Obstacle::Objection("sees backups".to_owned()))]
+    );
+    assert_eq!(decision(&emptied(1), &[ordered(), objects(emptied(3))]), Decision::Found(vec![1, 2, 3]));
+
+    // A founder that is silent may have the data, and one that has it is joined.
+    assert_eq!(obstacles(decision(&objects(emptied(1)), &[ordered()])), [(3, Obstacle::Silent)]);
+    assert!(matches!(decision(&objects(emptied(1)), &[ordered(), old(3)]), Decision::Join(_)));
+}
+
+#[test]
 fn a_blank_cluster_gives_way_to_a_recovered_member_that_returns() {
     let recovered = just_restored(1, 10).growing();
     let blank = [2, 3].map(|number| empty(number, ALL).of(NEW, ALL).with(|info| info.has_writes = false));

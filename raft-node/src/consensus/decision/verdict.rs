@@ -140,10 +140,19 @@ pub enum Obstacle {
     Data(u128),
     /// It is empty, and remembers this cluster, which had data.
     KnowsCluster(u128),
+    /// It is empty, and has this [objection](crate::startup::StartupSettings::objection).
+    Objection(String),
     /// It is empty, and expects a restored member.
     AwaitsRestore,
     /// It has lost etcd's data, as too many others have.
     Empty,
+}
+
+impl Obstacle {
+    /// Returns whether the order to start over removes it.
+    pub fn yields_to_order(&self) -> bool {
+        matches!(self, Self::KnowsCluster(_) | Self::Objection(_))
+    }
 }
 
 /// Two members that were restored from different states.
@@ -240,6 +249,7 @@ impl fmt::Display for Absent {
             Obstacle::KnowsCluster(cluster) => {
                 write!(f, "is empty, but has met cluster {cluster:032x} with data")
             }
+            Obstacle::Objection(objection) => f.write_str(objection),
             Obstacle::AwaitsRestore => f.write_str("expects the data of a restore"),
             Obstacle::Empty => f.write_str("has no data of etcd"),
         }

@@ -91,11 +91,6 @@ pub struct BackupStatus {
     pub age_ms: u64,
     /// Reason why the last attempt failed, until one succeeds. At a follower: why it cannot verify the backups.
     pub error: Option<String>,
-    /// If the cluster began empty: the earlier ones that have backups at the target, as `restore --cluster` takes them.
-    /// The one with the highest revision comes first.
-    #[doc(hidden)]
-    #[serde(default)]
-    pub earlier_clusters: Vec<String>,
     /// Folder of the target to which the node uploads, if the cluster has left its first one because of another history.
     #[doc(hidden)]
     #[serde(default)]

@@ -78,7 +78,6 @@ impl Backups {
             rev: status.revision,
             age_ms: status.age_ms,
             error: status.error.as_deref(),
-            earlier_clusters: &status.earlier_clusters,
             verified: self.verified(),
             problems: self.check(roster).err().unwrap_or_default(),
         })
@@ -106,9 +105,6 @@ impl Backups {
             }
             Some(status) if status.age_ms >= AGE_MS_MAX => {
                 problems.push(format!("the backups are {} old", age(status.age_ms)));
-            }
-            Some(status) if !status.earlier_clusters.is_empty() => {
-                problems.push("this cluster began empty, but there are backups of an earlier one".to_owned());
             }
             None if self.nodes.iter().all(|(id, _)| Some(*id) != self.leader) => {
                 problems.push("the leader does not report its backups".to_owned());
@@ -179,17 +175,6 @@ fn upload_lines(status: &BackupStatus, verified: Option<Verified>, roster: &Rost
         );
         lines.push(format!("    --cluster {}", terminal::field(series.as_bytes())));
     }
-
-    let earlier: Vec<_> = status.earlier_clusters.iter().map(|id| terminal::field(id.as_bytes())).collect();
-    if let Some(first) = earlier.first() {
-        lines.push("WARNING: this cluster began empty, but there are backups of an earlier one:".to_owned());
-        lines.extend(earlier.iter().map(|id| format!("  {id}")));
-        lines.extend([
-            "If its data was lost, stop all nodes, move their data away, and type on each:".to_owned(),
-            format!("  kv-server restore --config FILE --until latest --cluster {first}"),
-            "Otherwise move those backups away, or set another backup_to".to_owned(),
-        ]);
-    }
     lines
 }
 
@@ -210,8 +195,6 @@ pub(super) struct BackupObject<'a> {
     rev: Option<u64>,
     age_ms: u64,
     error: Option<&'a str>,
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    earlier_clusters: &'a [String],
     verified: Option<Verified>,
     /// Reasons for which `--check --include backups` fails.
     problems: Vec<String>,
@@ -251,21 +234,5 @@ mod tests {
         assert!(
             problem(|_, it| it.as_mut().unwrap().verified_age_ms = Some(u64::MAX)).contains("has verified")
         );
-    }
-
-    #[test]
-    fn an_earlier_cluster_is_shown_with_the_command_that_restores_it() {
-        assert!(!backups(|_, _| {}).lines(&Roster::default()).concat().contains("WARNING"));
-
-        let backups =
-            backups(|leader, _| leader.as_mut().unwrap().earlier_clusters = vec!["ab".into(), "cd".into()]);
-        assert!(
-            backups
-                .lines(&Roster::default())
-                .iter()
-                .any(|line| line.ends_with("--until latest --cluster ab"))
-        );
-        let json = serde_json::to_value(backups.object(&Roster::default())).unwrap();
-        assert_eq!(json["earlier_clusters"], serde_json::json!(["ab", "cd"]));
     }
 }

@@ -48,6 +48,11 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
         })?,
         None => false,
     };
+    if is_relative_to_file && !table.contains_key(EVIDENCE_DIR) {
+        // Such a file has a directory of its own. This is a default, and no line of `init`, so that it also protects the
+        // clusters of earlier versions, and those versions can still read the file.
+        table.insert(Spanned::new(0..0, EVIDENCE_DIR.to_owned()), Spanned::new(0..0, "evidence".into()));
+    }
     let entries = table.into_iter().map(|(key, value)| {
         let (key, position) = (key.into_inner(), position(text, value.span()));
         match text_of(value.get_ref()) {
@@ -85,7 +90,7 @@ fn refuse_settings_among_members(text: &str) -> anyhow::Result<()> {
 /// Returns whether the setting `key` is a path, and `text` one that would start at the working folder.
 fn is_relative_path(key: &str, text: &str) -> bool {
     let is_path = match key {
-        "data" | "http_tls_cert" | "http_tls_key" | "http_client_ca" => true,
+        "data" | EVIDENCE_DIR | "http_tls_cert" | "http_tls_key" | "http_client_ca" => true,
         "backup_to" => !text.contains("://"),
         _ => key.ends_with("_file"),
     };
@@ -101,6 +106,7 @@ fn beside(file: &Path, relative: &str) -> String {
 
 /// Key with which a file makes its relative paths start at its own folder. It is not a setting of the node.
 const RELATIVE_TO_FILE: &str = "relative_to_file";
+const EVIDENCE_DIR: &str = "evidence_dir";
 
 pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| {

@@ -83,6 +83,7 @@ settings! {
     peer_advertise: Vec<String> = |text| urls::list(text, values::text),
     listen: SocketAddr = |text| values::socket_address(text, "0.0.0.0:7301"),
     data: PathBuf = path,
+    evidence_dir: PathBuf = path,
     join: bool = boolean,
     lease_reads: bool = boolean,
     round_trip: Duration = values::round_trip,

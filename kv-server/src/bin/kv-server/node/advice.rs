@@ -105,6 +105,15 @@ impl Console {
         let add = |members| format!("{} member add {}", client(members), quote(&self.address));
         let set_aside = self.set_aside();
         match advice {
+            Advice::StartFounders(absent) if absent.iter().all(|it| it.obstacle.yields_to_order()) => {
+                format!(
+                    "These members bootstrap no empty cluster in the place of one that had data. {}. To give that data up and \
+                 start empty, leave all members running, and run this on this machine or in this container:\n  \
+                 kv-server start-over {}",
+                    remedies(absent),
+                    data_folder::quoted(&self.data)
+                )
+            }
             Advice::StartFounders(absent) => format!(
                 "A new cluster waits for all its founders, because a missing one may have the data of an earlier \
                  cluster. {}",
@@ -253,9 +262,9 @@ fn remedies(absent: &[Absent]) -> String {
             "Check that each member has the right volume, and choose one side. On each member of the other side, stop \
              the node, run `kv-server set-aside DIR`, and start it, which gives up the writes that only that side has"
         }
-        Obstacle::KnowsCluster(_) => {
-            "Mount the members' volumes, or restore a backup. To start empty instead, stop each member that has met that \
-             cluster, run `kv-server set-aside DIR`, and start it"
+        Obstacle::KnowsCluster(_) | Obstacle::Objection(_) => {
+            "Check that their volumes are mounted, and that they can reach any backups. If the volumes are lost, restore a \
+             backup (docs/guides/disaster-recovery.md)"
         }
         Obstacle::AwaitsRestore => {
             "Stop the member with the lowest id, type `kv-server set-aside DIR` and the same `restore` or `recover` there, and \

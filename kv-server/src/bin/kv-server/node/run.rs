@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kv_server::folder::{Force, Plan, Standing};
 use kv_server::server::{Options, Server, TokenTtl};
-use kv_server::startup::{AfterDamage, End, StartupConfig};
+use kv_server::startup::{AfterDamage, End, Evidence, StartupConfig};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
 use raft_node::offline::Founder;
@@ -173,6 +173,7 @@ async fn run_node(
         listen,
         no_udp_batching,
         data,
+        evidence_dir,
         replace_lost,
         rebuild,
         allow_etcd_rollback,
@@ -186,6 +187,7 @@ async fn run_node(
         server,
         options,
         folder: data_folder::at(&data),
+        evidence: evidence_dir.map(|directory| Evidence::new(&directory, id)),
         standing,
         replace_lost,
         rebuild,

@@ -276,11 +276,6 @@ impl Sheet {
             "Newest revision that can be restored, on the leader",
             revision,
         )?;
-        writer.gauge_if(
-            "kv_backup_earlier_clusters",
-            "Earlier clusters with backups at the target of one that began empty, on the leader",
-            uploading.map(|status| status.earlier_clusters.len() as u64),
-        )?;
         let status = backups.map(|backups| &backups.status);
         writer.gauge_if(
             "kv_backup_verified_revision",
