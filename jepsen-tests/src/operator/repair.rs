@@ -106,11 +106,12 @@ async fn follow(operator: &mut Operator, number: u64, advice: Advice) -> Result<
         }
         Advice::Resize(_) => _ = operator.resize().await,
         Advice::SetAside | Advice::Salvage if is_unwanted(&number) => restart_empty(operator, number).await?,
-        Advice::SetAside | Advice::Salvage if operator.forked.contains(&number) => {
+        Advice::SetAside | Advice::Salvage | Advice::Rejoin if operator.forked.contains(&number) => {
             let folder = machines.get(number).folder;
             operator.ledger.give_up(|write| write.machine == number && write.folder == folder);
             restart_empty(operator, number).await?;
         }
+        Advice::Rejoin => restart_empty(operator, number).await?,
         Advice::Salvage => return Err(format!("node {number} has given up the wanted history")),
         Advice::SetAside => {
             for other in (0..operator.count).filter(is_unwanted) {

@@ -13,7 +13,9 @@ def restore(cluster: Cluster, node: int, file: str) -> str:
 
 
 def type_advice(rig: Rig, process: Process, words: str) -> None:
-    program, *arguments = shlex.split(process.wait_for_output(rf":\s+(kv-[^\n]*{words}[^\n]*)\n").group(1))
+    # A refusal is one line, so its first command stands in backticks.
+    printed = process.wait_for_output(rf"(?::\s+|run `(?=kv-server set-aside /))(kv-[^\n`]*{words}[^\n`]*)[\n`]")
+    program, *arguments = shlex.split(printed.group(1))
     eventually("the printed command works", lambda: rig.run(rig.programs / program, *arguments))
 
 

@@ -1,5 +1,6 @@
 """A volume that is not mounted looks like an empty folder. That is no order to serve old or empty data."""
 
+import random
 from functools import partial
 
 import pytest
@@ -89,3 +90,53 @@ def test_a_node_that_knows_of_its_loss_bootstraps_only_on_an_order(rig: Rig, clu
     cluster.stop(3)
     rig.run(rig.kv_server, "set-aside", cluster.data(3))
     cluster.up().kv("get", "key", code=3)
+
+
+def boot_without_volume(cluster: Cluster) -> None:
+    cluster.stop(3)
+    cluster.data(3).rename(cluster.rig.folder / "volume")
+    cluster.start(3)
+
+
+def mount_volume(cluster: Cluster) -> None:
+    cluster.wipe(3)
+    (cluster.rig.folder / "volume").rename(cluster.data(3))
+
+
+def is_whole(cluster: Cluster) -> None:
+    eventually("a healthy cluster", lambda: cluster.kv("status", "--check", "--timeout=2s"))
+    eventually("node 3 has the key", partial(has_new_value, cluster, 3))
+
+
+def test_a_member_that_has_replaced_itself_rejoins_when_its_volume_returns(rig: Rig) -> None:
+    cluster = Cluster(rig, options={"replace-lost": "true"}).up()
+    boot_without_volume(cluster)
+    cluster.processes[3].wait_for_output("this member is rebuilt")
+    cluster.kv("put", "key", "new")
+    mount_volume(cluster)
+
+    cluster.node_options[3] = {"replace-lost": None}
+    refusal = rig.run(*cluster.command(3), code=7, matches="was replaced by node .* kv-server set-aside")
+    assert not refusal.says("recover")
+
+    cluster.node_options[3] = {}
+    cluster.start(3)
+    cluster.processes[3].wait_for_output("this member is rebuilt")
+    is_whole(cluster)
+    assert (cluster.data(3) / "set-aside-1/files/identity").exists()
+
+
+def test_a_volume_that_returns_during_the_replacement_calls_it_off(rig: Rig) -> None:
+    cluster = Cluster(rig, options={"replace-lost": "true", "enable-faults": "true"}).up()
+    cluster.kv("put", "key", "new")
+    # The result must be the same if the new node gets its vote first. Values and distance make that unlikely.
+    for number in range(8):
+        cluster.kv("put", f"large/{number}", "-", stdin=random.randbytes(500_000))
+    cluster.kv("fault", "delay", "200ms", "3")
+    boot_without_volume(cluster)
+    cluster.processes[3].wait_for_output("was founded")
+    mount_volume(cluster)
+    cluster.start(3)
+    cluster.kv("fault", "heal", code=None)
+    is_whole(cluster)
+    eventually("no learner is left", lambda: not cluster.kv("status").says("has no vote yet"))

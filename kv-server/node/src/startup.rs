@@ -1,13 +1,14 @@
 //! Starts a node from its data directory, and runs it until it stops. The binary and the simulation both run this.
 //!
 //! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
-//! from then on. This module supplies their settings, keeps nodes from starting empty by accident (`bootstrap`,
-//! `evidence`), re-adds a node that lost its data (`rejoin`), and says what
-//! an operator has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`),
-//! and may give up damaged data for a copy from the others (`rebuild`, `old_copies`).
+//! from then on. This module supplies their settings, keeps nodes from starting empty by accident (`bootstrap`, `evidence`),
+//! re-adds a node that lost its data (`rejoin`), and calls that off if the data returns (`abandoned`). It says what an operator
+//! has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`), and may
+//! give up damaged data for a copy from the others (`rebuild`, `old_copies`).
 //!
 //! This module parses no flags, and prints nothing itself.
 
+mod abandoned;
 mod advice;
 mod bootstrap;
 mod ending;
@@ -188,7 +189,10 @@ impl StartupConfig {
             let duties = async {
                 join5(
                     join(bootstrap::guard(&startup, &server), serving::attend(&startup, &server)),
-                    rejoin::take_place(&startup, &server),
+                    join(
+                        rejoin::take_place(&startup, &server),
+                        abandoned::remove_successor(&startup, &server),
+                    ),
                     reach::keep_explaining(&startup, &server),
                     old_copies::delete_spare(&startup, &server),
                     old_copies::watch_space(&startup, &server),
@@ -223,6 +227,12 @@ impl StartupConfig {
             && matches!(decision, Decision::Refuse(Refusal::Superseded { .. } | Refusal::Foreign { .. }))
         {
             return self.wipe("member/ was deleted, and another cluster has replaced this node's");
+        }
+        // The replacement was committed by a quorum, which has every write that this data has acknowledged.
+        if let Decision::Refuse(refusal @ Refusal::Replaced { .. }) = &decision
+            && self.replaces_lost()
+        {
+            return self.wipe(&format!("{refusal}. It is outdated"));
         }
         match notice::of(self, server, &decision) {
             Some(notice) => End::Refused(notice::with_extents(server, &decision, notice)),

@@ -85,7 +85,9 @@ async fn follow(site: &mut Site, number: u64, best: u64, advice: Advice) -> Resu
             site.operator.change(&members, MemberChange::Replace { old: id, address: None }).await;
         }
         Advice::SetAside | Advice::Salvage if number == best => recover_from(site, best).await?,
-        Advice::SetAside | Advice::Salvage => site.change_folder(Act::SetAside, number).await?,
+        Advice::SetAside | Advice::Salvage | Advice::Rejoin => {
+            site.change_folder(Act::SetAside, number).await?
+        }
         Advice::Choose(_) | Advice::MountData(_) | Advice::StartRestorers(_) if !is_kept => {
             site.change_folder(Act::SetAside, number).await?;
         }

@@ -60,6 +60,8 @@ pub enum Advice {
     },
     /// Set the folder aside and start again, unless its data is the one to keep.
     SetAside,
+    /// Set the folder aside and start again. The other members have all its writes.
+    Rejoin,
     /// Save the writes that only this folder has, set it aside, and start again.
     Salvage,
     /// Leave this clone stopped, or make it a member of its own.
@@ -88,6 +90,7 @@ impl Advice {
             | Self::TakeBack(_)
             | Self::Replace { .. }
             | Self::SetAside
+            | Self::Rejoin
             | Self::Salvage
             | Self::FreeSpace(_)
             | Self::Discard => Duration::ZERO,

@@ -14,6 +14,7 @@ pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) 
         Decision::Join(join) => return of_join(startup, server, join),
         Decision::Wait(wait) => (wait.to_string(), for_wait(startup, server, wait)?),
         Decision::Refuse(refusal @ Refusal::Clone(_)) => (refusal.to_string(), Advice::Discard),
+        Decision::Refuse(refusal @ Refusal::Replaced { .. }) => (refusal.to_string(), Advice::Rejoin),
         Decision::Refuse(refusal) => (refusal.to_string(), Advice::SetAside),
         Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
         Decision::Leave(_) => return None,

@@ -34,7 +34,7 @@ pub(super) async fn attend(startup: &StartupConfig, server: &Server) {
 }
 
 /// Returns whether the node is a member, and a quorum confirms a read.
-async fn serves(startup: &StartupConfig, server: &Server) -> bool {
+pub(super) async fn serves(startup: &StartupConfig, server: &Server) -> bool {
     let node = server.node();
     let deadline = startup.runtime.now() + ATTEMPT_TIME_MAX;
     let is_led = |status: &Status| status.phase == Phase::Running && status.leader.is_some();

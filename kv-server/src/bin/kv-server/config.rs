@@ -284,7 +284,7 @@ pub(crate) struct RunArgs {
     /// If this node's data is lost or cannot be repaired, copy it from the other members once they are a quorum
     /// [default: false; true with --size]
     ///
-    /// The node keeps its place, and gets a new node id. Damaged data is set aside. The setting is safe to leave on.
+    /// The node keeps its place, and gets a new node id. Damaged or outdated data is set aside. The setting is safe to leave on.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) replace_lost: Option<String>,
     /// Let etcd start in the data directory without `kv-server hand-back` [default: false]

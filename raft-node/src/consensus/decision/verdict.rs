@@ -284,11 +284,9 @@ impl fmt::Display for Refusal {
                 "this data belongs to a cluster that a restore has replaced. {address} has served the new cluster, but is \
                  empty now. First check that its volume is mounted"
             ),
-            Self::Replaced { id, successor } => write!(
-                f,
-                "this data is that of node {id}, which was replaced by node {successor}: start with the data of that \
-                 node, or with an empty folder"
-            ),
+            Self::Replaced { id, successor } => {
+                write!(f, "this data is that of node {id}, which was replaced by node {successor}")
+            }
             Self::Clone(address) => {
                 write!(f, "this data is a copy of the folder of the member that runs at {address}")
             }

@@ -171,9 +171,10 @@ impl Console {
                 self.recover(folder),
             ),
             Advice::Choose(members) => format!(
-                "To keep this data, start the other members ({}). If they are lost, stop this node and the other cluster, set \
-                 that cluster's data aside, and run `{}` here. If that cluster has taken over on purpose, give up the \
-                 writes that only this node has: stop it, type this, and start it again:\n  {set_aside}",
+                "To keep this data, start the other members ({}). If the other cluster has taken over on purpose, give up the \
+                 writes that only this node has: stop it, run this, and start it again:\n  {set_aside}\nOnly if those members \
+                 are lost and you want this data: stop this node and the other cluster, set that cluster's data aside, and run \
+                 `{}` here",
                 members.join(", "),
                 self.keep()
             ),
@@ -201,17 +202,22 @@ impl Console {
                     paths.join(" ")
                 )
             }
-            // These end the process, and an error is one line.
+            // These end the process, and an error is one line. The other members may be a healthy quorum, so the recipe that gives
+            // them up comes last.
+            Advice::Rejoin => format!(
+                "The other members have all its writes. If you have the data directory of the newer node, start with that. \
+                 Otherwise start this node with --replace-lost, or run this and start it again: {set_aside}"
+            ),
             Advice::SetAside => format!(
-                "To keep this data, and give up the writes that only the other members have, stop them, set their data aside, \
-                 run `{}` here, and add them again. To take their data, and give up the \
-                 writes that only this node has, type this while it is stopped, and start it again: {set_aside}",
+                "Choose the side to keep. To take the other members' data, and give up the writes that only this node has, run \
+                 `{set_aside}` while it is stopped, and start it again. To keep this data instead, and give up the writes that \
+                 only they have, stop them, set their data aside, run `{}` here, and add them again",
                 self.keep()
             ),
             Advice::Salvage => format!(
                 "It has stopped, and keeps the writes that only it has (docs/guides/disaster-recovery.md, \"Two histories\", shows how to \
-                 read them). To keep this data instead of the other side's, stop the other members, set their data aside, run \
-                 `{}` here, and add them again. To rejoin without these writes, type this, and start it again: {set_aside}",
+                 read them). To rejoin without these writes, run `{set_aside}`, and start it again. To keep this data instead of \
+                 the other side's, stop the other members, set their data aside, run `{}` here, and add them again",
                 self.keep()
             ),
             Advice::Discard => format!(

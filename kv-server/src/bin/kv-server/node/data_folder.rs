@@ -62,8 +62,9 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
     let outside = outside(data);
     let move_out = format!("mv {} {}", quoted(&data.join(MEMBER)), quoted(&outside));
     let forget_mark = format!("rm -f {}", quoted(&data.join(MARK_RECORD)));
+    // This comes before any recipe that makes all members give up their data.
     let keep = format!(
-        "To go on with the node's own data instead, and give up what only member/ has:\n  {move_out} && {forget_mark}"
+        "To go on with the node's own data, and give up what only member/ has:\n  {move_out} && {forget_mark}"
     );
     match refusal {
         Refusal::OnlyEtcd => ONLY_ETCD.to_owned(),
@@ -82,12 +83,13 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
         ),
         Refusal::Rival => format!(
             "member/ has data of etcd that has changed since this node began, so each may have writes that the other lacks. If \
-             etcd has served here since this node stopped, it has the newest ones; if member/ is an old copy, this node has. To take \
-             the data of etcd, and give up the writes made through this node, run this on every member:\n  {set_aside}\n{keep}"
+             etcd has served here since this node stopped, it has the newest ones; if member/ is an old copy, this node has. \
+             {keep}\nTo take the data of etcd instead, and give up the writes made through this node, run this on every member:\n  \
+             {set_aside}"
         ),
         Refusal::UndatedRestore => format!(
             "member/ has a restored snapshot that was imported before, or that an earlier version has ignored, so the node's own data has the newest \
-             writes. To go back to that snapshot, and give them up, run this on every member:\n  {set_aside}\n{keep}"
+             writes. {keep}\nTo go back to that snapshot instead, and give them up, run this on every member:\n  {set_aside}"
         ),
         Refusal::NewerAside(name) => format!(
             "{name} has served clients, and may have newer writes than the data of etcd in member/. To give them up and take \
@@ -100,9 +102,9 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
              whole data directory here. Files of etcd in it lack all writes since their import; to take them anyway, delete {MARK}. {keep}"
         ),
         Refusal::MarkedAside(name) => format!(
-            "member/ stands for the data that is now in {name}, because a node's data is beside member/, not in it. To go back to \
-             that data, stop all members, run the first command on each, and both here:\n  {set_aside} && kv-server recover {} \
-             --data {folder} {node_flags}\n{keep}",
+            "member/ stands for the data that is now in {name}, because a node's data is beside member/, not in it. {keep}\nTo go \
+             back to {name} instead, stop all members, run the first command on each, and both here:\n  {set_aside} && kv-server \
+             recover {} --data {folder} {node_flags}",
             quoted(&data.join(name))
         ),
         Refusal::MemberDeleted => format!(

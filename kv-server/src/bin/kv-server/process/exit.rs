@@ -137,7 +137,7 @@ impl fmt::Display for Exit {
             ),
             Self::Disk(error) => error.fmt(f),
             Self::Start { folder, error: error @ StartError::Damaged(_) } => {
-                write!(f, "{error} ({})\n{SALVAGE}\n{REBUILD}", folder.display())
+                write!(f, "{error} ({})\n{REBUILD}\n{SALVAGE}", folder.display())
             }
             Self::Start { folder, error: error @ StartError::Disk(cause) } => {
                 write!(f, "{error} ({}){}", folder.display(), remedy(folder, cause))
@@ -147,7 +147,7 @@ impl fmt::Display for Exit {
             Self::Fatal(reason) => write!(f, "stopped: {reason}"),
             Self::Damaged(reason) => write!(f, "stopped: {reason}\n{RESTART}\n{REBUILD}"),
             Self::Unrepaired { folder, error } => {
-                write!(f, "{error} ({})\n{RESTART}\n{SALVAGE}\n{REBUILD}", folder.display())
+                write!(f, "{error} ({})\n{RESTART}\n{REBUILD}\n{SALVAGE}", folder.display())
             }
             Self::Interrupted(signal) => write!(f, "second {signal}: ended before the stop was complete"),
         }
