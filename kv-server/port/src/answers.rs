@@ -9,19 +9,21 @@
 //! - A reader that holds much gets more only while as much stays free.
 //! - Free memory goes first to the reader that holds least, and then to the one that took its last answer soonest.
 //! - While answers wait for memory or exceed it, readers that take nothing are evicted ([`Reader::evicted`]), as few as possible.
+//!   A slow reader is not, however long it holds its memory.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::{Notify, oneshot};
 
+pub use self::delivery::{Delivery, LOOK_INTERVAL, stalled_looks};
 use self::ledger::{Ledger, Ticket};
 
+mod delivery;
 mod ledger;
 #[cfg(test)]
 mod tests;
@@ -88,6 +90,16 @@ impl AnswerMemory {
     async fn watch_readers(self) {
         loop {
             self.0.runtime.sleep(LOOK_INTERVAL).await;
+
+            // Without the lock, because each measurement is a system call.
+            let sending = self.ledger().sending_sockets();
+            for batch in sending.chunks(SOCKETS_PER_TURN) {
+                for signals in batch {
+                    signals.measure();
+                }
+                tokio::task::yield_now().await;
+            }
+
             if !self.ledger().look_for_stalled() {
                 return;
             }
@@ -112,9 +124,26 @@ struct Account {
 /// State that a connection and the ledger share without the lock.
 #[derive(Default)]
 struct Signals {
-    /// Number of bytes that the client has taken since it last counted as making progress.
-    taken: AtomicUsize,
+    /// Number of bytes that the socket has accepted or delivered since the client last counted as making progress.
+    taken: AtomicU64,
+    /// Function that measures the socket, if that is possible.
+    probe: OnceLock<Box<dyn Fn() -> Delivery + Send + Sync>>,
+    /// Parts of the last [`Delivery`].
+    delivered: AtomicU64,
+    is_in_transit: AtomicBool,
     evicted: Notify,
+}
+
+impl Signals {
+    /// Counts what the socket has delivered. Writes alone would miss that: a full socket accepts none until half of its queue
+    /// has left.
+    fn measure(&self) {
+        let Some(probe) = self.probe.get() else { return };
+        let Delivery { size, is_in_transit } = probe();
+        let before = self.delivered.fetch_max(size, Ordering::Relaxed);
+        self.taken.fetch_add(size.saturating_sub(before), Ordering::Relaxed);
+        self.is_in_transit.store(is_in_transit, Ordering::Relaxed);
+    }
 }
 
 impl Reader {
@@ -162,9 +191,15 @@ impl Reader {
         Bytes::from_owner(Sending { reader: self.clone(), bytes, since })
     }
 
-    /// Notes that the client has taken `size` bytes.
+    /// Notes that the connection has accepted `size` bytes.
     pub fn note_taken(&self, size: usize) {
-        self.0.signals.taken.fetch_add(size, Ordering::Relaxed);
+        self.0.signals.taken.fetch_add(size as u64, Ordering::Relaxed);
+    }
+
+    /// Sets the function that measures the socket of the connection while memory is short.
+    pub fn set_probe(&self, probe: impl Fn() -> Delivery + Send + Sync + 'static) {
+        let is_first = self.0.signals.probe.set(Box::new(probe)).is_ok();
+        debug_assert!(is_first, "a connection has one socket");
     }
 
     /// Completes when the connection must be closed, because it does not take its answers and others need the memory.
@@ -275,6 +310,5 @@ impl Drop for Sending {
     }
 }
 
-/// Time between two looks for stalled readers. If the port's own thread was busy for long, that counts as one
-/// interval, and not against the client.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Number of sockets that are measured before other tasks get their turn.
+const SOCKETS_PER_TURN: usize = 64;

@@ -82,6 +82,6 @@ fn clients_that_take_no_answers_stay_within_the_budget_and_give_way() {
         let (time, answer) = timed(&cluster, port.ask("GET /kv/small", "")).await;
         assert!(answer.ends_with("\r\n1") && time < DELAY, "{time:?} {answer}");
         let (time, answer) = timed(&cluster, port.ask("GET /kv/large", "")).await;
-        assert!(answer.as_bytes().ends_with(&value) && time < Duration::from_secs(2), "{time:?}");
+        assert!(answer.as_bytes().ends_with(&value) && time < Duration::from_secs(3), "{time:?}");
     });
 }

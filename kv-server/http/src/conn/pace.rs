@@ -56,7 +56,7 @@ async fn stalled(runtime: Runtime, socket: Option<Arc<SocketCharge>>) {
     let mut time = Duration::ZERO;
     while time < STALL_TIME_MAX {
         runtime.sleep(STALL_STEP).await;
-        let now = socket.as_ref().map(|socket| socket.delivered());
+        let now = socket.as_ref().map(|socket| socket.delivery().size);
         time = if delivered.is_some() && now > delivered { Duration::ZERO } else { time + STALL_STEP };
         delivered = now;
     }

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
+use kv_port::answers::{self, Delivery, LOOK_INTERVAL};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 
@@ -23,10 +23,6 @@ use super::budget::Budget;
 
 /// Number of bytes that each socket may have in its queue, however short the memory is.
 pub(crate) const QUEUE_SIZE_MIN: usize = 16 << 10;
-/// Time between two looks at the sockets. If the port's own thread was busy for long, that counts as one interval.
-const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of looks without progress after which a socket is stalled. A slow reader opens its window only now and then.
-const STALLED_LOOKS: u32 = 12;
 /// Number of sockets that are measured before other tasks get their turn.
 const SOCKETS_PER_TURN: usize = 64;
 
@@ -39,6 +35,8 @@ pub(crate) struct Buffers {
     pub(crate) output_size: usize,
     /// Memory in bytes of what has arrived, and was not read.
     pub(crate) input_size: usize,
+    /// The peer has room for queued bytes, so they wait only for the network.
+    pub(crate) is_in_transit: bool,
 }
 
 /// Function that measures one socket.
@@ -154,7 +152,7 @@ impl Pool {
         for socket in sockets {
             let State { buffers, stalled_looks, .. } = *lock(&socket.state);
             input_size += buffers.input_size;
-            if stalled_looks >= STALLED_LOOKS {
+            if stalled_looks >= answers::stalled_looks(buffers.is_in_transit) {
                 stalled.push((socket, buffers, stalled_looks));
             }
         }
@@ -209,9 +207,10 @@ impl SocketCharge {
         may_be_long && self.queued() > QUEUE_SIZE_MIN
     }
 
-    /// Returns the number of bytes that the peer has acknowledged.
-    pub(crate) fn delivered(&self) -> u64 {
-        self.measure().delivered()
+    /// Measures how far the written bytes have come.
+    pub(crate) fn delivery(&self) -> Delivery {
+        let state = self.measure();
+        Delivery { size: state.delivered(), is_in_transit: state.buffers.is_in_transit }
     }
 
     /// Returns whether the memory of this socket is needed as soon as its connection ends.
@@ -278,6 +277,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures_util::FutureExt;
     use rpc_core::runtime::Runtime;
     use rpc_core::sim::World;
@@ -310,7 +311,7 @@ mod tests {
 
         /// Delivers all but `size` bytes.
         fn keep(&self, size: usize) {
-            *lock(&self.buffers) = Buffers { queued: size, output_size: size, input_size: 0 };
+            *lock(&self.buffers) = Buffers { queued: size, output_size: size, ..Buffers::default() };
         }
 
         fn is_evicted(&self) -> bool {
@@ -354,6 +355,18 @@ mod tests {
             let kept: Vec<_> = stalled.into_iter().filter(|socket| !socket.is_evicted()).collect();
             assert_eq!(kept.len(), 10);
             assert_eq!(slow.charge.allowance(), usize::MAX);
+        });
+    }
+
+    #[test]
+    fn a_socket_that_waits_for_the_network_gets_more_time() {
+        run(|memory, runtime| async move {
+            let distant = Fake::holding(&memory, 17 * MIB);
+            lock(&distant.buffers).is_in_transit = true;
+            runtime.sleep(Duration::from_secs(9)).await;
+            assert!(!distant.is_evicted());
+            runtime.sleep(Duration::from_secs(2)).await;
+            assert!(distant.is_evicted());
         });
     }
 

@@ -125,6 +125,12 @@ impl Listener for Sockets {
 
     async fn serve(connections: &Connections, Stream { socket, probe }: Stream, link: &Arc<Link>) {
         let charge = probe.map(|probe| link.socket.get_or_init(|| connections.sockets.add(probe)));
+        if let Some(charge) = charge {
+            // Weak, because a write that is being settled keeps its reader after the socket is closed.
+            let charge = Arc::downgrade(charge);
+            link.reader
+                .set_probe(move || charge.upgrade().map(|charge| charge.delivery()).unwrap_or_default());
+        }
         let stream = Buffered::new(socket, charge.cloned(), connections.runtime.clone());
         tokio::select! {
             biased;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rpc_core::runtime::Instant;
 
-use super::{SMALL_SIZE_MAX, Signals};
+use super::{SMALL_SIZE_MAX, Signals, stalled_looks};
 
 /// Holdings of all readers, and their waiters of type `W`.
 ///
@@ -36,7 +36,7 @@ struct Holding<W> {
     /// Time for which the last large answer was held.
     sending_time: Duration,
     /// Number of looks since the reader last made progress.
-    stalled_looks: usize,
+    stalled_looks: u32,
     waiters: BTreeMap<Ticket, Queued<W>>,
     signals: Arc<Signals>,
 }
@@ -210,6 +210,12 @@ impl<W> Ledger<W> {
         must_begin
     }
 
+    /// Returns the signals of the readers that hold answers, and whose sockets can be measured.
+    pub(super) fn sending_sockets(&self) -> Vec<Arc<Signals>> {
+        let is_due = |holding: &&Holding<W>| holding.sending > 0 && holding.signals.probe.get().is_some();
+        self.readers.values().filter(is_due).map(|holding| Arc::clone(&holding.signals)).collect()
+    }
+
     /// Evicts readers that have made no progress for several looks, as far as their memory is needed. Returns whether further
     /// looks are needed.
     pub(super) fn look_for_stalled(&mut self) -> bool {
@@ -223,7 +229,7 @@ impl<W> Ledger<W> {
                 continue;
             }
             holding.stalled_looks += 1;
-            if holding.stalled_looks >= STALLED_LOOKS_MAX {
+            if holding.stalled_looks >= stalled_looks(holding.signals.is_in_transit.load(Ordering::Relaxed)) {
                 stalled.push(holding);
             }
         }
@@ -274,9 +280,8 @@ impl<W> Ledger<W> {
 
 /// Maximum number of bytes that a reader may hold and still take all free memory for one answer.
 const MODEST_SIZE_MAX: usize = 1 << 20;
-/// Number of looks in which a reader must take [`PROGRESS_SIZE_MIN`] bytes, or all of its answers.
-const STALLED_LOOKS_MAX: usize = 6;
-const PROGRESS_SIZE_MIN: usize = 32 << 10;
+/// Number of bytes that count as progress. One full packet is enough, but not the pings of HTTP/2 beside a stalled stream.
+const PROGRESS_SIZE_MIN: u64 = 1 << 10;
 /// Time that a new reader is expected to need for a large answer.
 const SENDING_TIME_UNKNOWN: Duration = Duration::from_secs(1);
 /// Maximum time by which faster readers may overtake a slow one.

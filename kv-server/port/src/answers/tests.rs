@@ -1,4 +1,5 @@
 use std::pin::pin;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use rpc_core::sim::World;
@@ -95,7 +96,7 @@ fn stalled_and_slow_readers_do_not_starve_a_healthy_one() {
             runtime.sleep(Duration::from_secs(if time.is_some() { 20 } else { 1 })).await;
             assert!(memory.used() <= 13 * MIB);
             let healthy = memory.reader();
-            let limit = Duration::from_secs(if time.is_some() { 18 } else { 2 });
+            let limit = Duration::from_secs(if time.is_some() { 18 } else { 3 });
             assert!(runtime.timeout(limit, load(&healthy)).await.is_ok(), "{time:?}");
         });
     }
@@ -137,6 +138,42 @@ fn charges_beyond_the_size_evict_a_stalled_reader_although_nothing_waits() {
     run(|memory, runtime| async move {
         let stalled = memory.reader();
         let _answer = stalled.charge(vec![0; 17 * MIB].into());
-        assert!(runtime.timeout(Duration::from_secs(2), stalled.evicted()).await.is_ok());
+        assert!(runtime.timeout(Duration::from_secs(3) + LOOK_INTERVAL, stalled.evicted()).await.is_ok());
+    });
+}
+
+/// Returns the time after which a reader is evicted that holds all memory, if that is within a minute. Its socket accepts no
+/// further bytes, and `delivery` gets the number of whole seconds so far.
+async fn eviction_time(
+    memory: &AnswerMemory,
+    runtime: &Runtime,
+    delivery: fn(u64) -> Delivery,
+) -> Option<u64> {
+    let (clock, began) = (runtime.clone(), runtime.now());
+    let reader = memory.reader();
+    reader.set_probe(move || delivery((clock.now() - began).as_secs()));
+    let _answer = reader.charge(vec![0; 17 * MIB].into());
+
+    runtime.timeout(Duration::from_secs(60), reader.evicted()).await.ok()?;
+    Some((runtime.now() - began).as_secs())
+}
+
+#[test]
+fn a_reader_stays_as_long_as_its_socket_delivers_something() {
+    run(|memory, runtime| async move {
+        let slow_reader = |seconds| Delivery { size: seconds / 2 * 1_400, is_in_transit: false };
+        assert_eq!(eviction_time(&memory, &runtime, slow_reader).await, None);
+        let lossy_link = |seconds| Delivery { size: seconds / 9 * 1_400, is_in_transit: true };
+        assert_eq!(eviction_time(&memory, &runtime, lossy_link).await, None);
+    });
+}
+
+#[test]
+fn a_reader_whose_socket_delivers_no_answer_is_evicted() {
+    run(|memory, runtime| async move {
+        let only_pings = |seconds| Delivery { size: seconds * 17, is_in_transit: false };
+        assert_eq!(eviction_time(&memory, &runtime, only_pings).await, Some(3));
+        let broken_link = |_| Delivery { size: 0, is_in_transit: true };
+        assert_eq!(eviction_time(&memory, &runtime, broken_link).await, Some(10));
     });
 }

@@ -25,6 +25,7 @@ const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLM_F_REQUEST: u16 = 1;
 const IPPROTO_TCP: u8 = 6;
 const TCP_LISTEN: u8 = 10;
+const INET_DIAG_INFO: u16 = 2;
 const INET_DIAG_SKMEMINFO: u16 = 7;
 
 const REQUEST_SIZE: usize = 72;
@@ -37,6 +38,8 @@ const ATTRIBUTES_AT: usize = 88;
 const RMEM_ALLOC_AT: usize = 4;
 const FWD_ALLOC_AT: usize = 20;
 const WMEM_QUEUED_AT: usize = 24;
+/// Position of the peer's receive window in the attribute with `tcp_info`. Linux has it since 5.4.
+const SND_WND_AT: usize = 232;
 
 /// Connection to the kernel.
 pub(crate) struct SocketDiag(Mutex<Socket>);
@@ -58,7 +61,7 @@ impl SocketDiag {
     }
 
     fn ask(&self, local: SocketAddr, peer: SocketAddr) -> io::Result<Buffers> {
-        let mut answer = [0; 512];
+        let mut answer = [0; 1024];
         let size = {
             let mut socket = self.0.lock();
             socket.send(&request(local, peer))?;
@@ -76,7 +79,8 @@ fn request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
     request.put_u64(0);
 
     let family = i32::from(Domain::for_address(local)) as u8;
-    request.put_slice(&[family, IPPROTO_TCP, 1 << (INET_DIAG_SKMEMINFO - 1), 0]);
+    let attributes = 1 << (INET_DIAG_INFO - 1) | 1 << (INET_DIAG_SKMEMINFO - 1);
+    request.put_slice(&[family, IPPROTO_TCP, attributes, 0]);
     request.put_u32(u32::MAX);
 
     request.put_u16(local.port());
@@ -103,16 +107,28 @@ fn parse(answer: &[u8]) -> Option<Buffers> {
         return Some(Buffers::default());
     }
 
-    let mut attribute = answer.get(ATTRIBUTES_AT..)?;
-    while u16_at(attribute, 2)? != INET_DIAG_SKMEMINFO {
-        let length = usize::from(u16_at(attribute, 0)?).max(4);
-        attribute = attribute.get(length.next_multiple_of(4)..)?;
-    }
+    let memory = attribute(answer, INET_DIAG_SKMEMINFO)?;
     let queued = size_at(answer, QUEUED_AT)?;
     // The reserve of an idle socket is small, and no reason to measure it again.
-    let reserved = if queued > 0 { size_at(attribute, FWD_ALLOC_AT)? } else { 0 };
-    let output_size = size_at(attribute, WMEM_QUEUED_AT)? + reserved;
-    Some(Buffers { queued, output_size, input_size: size_at(attribute, RMEM_ALLOC_AT)? })
+    let reserved = if queued > 0 { size_at(memory, FWD_ALLOC_AT)? } else { 0 };
+    let output_size = size_at(memory, WMEM_QUEUED_AT)? + reserved;
+    let input_size = size_at(memory, RMEM_ALLOC_AT)?;
+
+    let window = attribute(answer, INET_DIAG_INFO).and_then(|info| size_at(info, SND_WND_AT));
+    let is_in_transit = queued > 0 && window.is_some_and(|window| window > 0);
+    Some(Buffers { queued, output_size, input_size, is_in_transit })
+}
+
+/// Returns the attribute of this type, with its length and type.
+fn attribute(answer: &[u8], wanted: u16) -> Option<&[u8]> {
+    let mut rest = answer.get(ATTRIBUTES_AT..)?;
+    loop {
+        let length = usize::from(u16_at(rest, 0)?).max(4);
+        if u16_at(rest, 2)? == wanted {
+            return rest.get(..length);
+        }
+        rest = rest.get(length.next_multiple_of(4)..)?;
+    }
 }
 
 fn u16_at(bytes: &[u8], position: usize) -> Option<u16> {
