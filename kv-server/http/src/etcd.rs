@@ -28,7 +28,6 @@ mod watch;
 use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
-use hyper::header::HeaderName;
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use kv_client::api::AuthError;
@@ -57,9 +56,6 @@ use crate::request::reply::HttpReply;
 
 pub use self::operator::cluster::ETCD_VERSION;
 pub(crate) use self::operator::cluster::version;
-
-/// Header with which a client asks for an error while there is no leader.
-const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 /// Returns all methods for the metrics of gRPC.
 pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {
@@ -229,8 +225,7 @@ pub(crate) async fn serve(
         body.discard().await;
         return encoding.refuse(&absent(encoding, request.uri.path()));
     };
-    let needs_leader =
-        encoding == Encoding::Grpc && request.headers.get(HAS_LEADER).is_some_and(|value| value == "true");
+    let needs_leader = encoding == Encoding::Grpc && leader::is_required(&request.headers);
     if needs_leader
         && !Box::pin(body.during(leader::is_found(&gateway.runtime, || gateway.has_leader()))).await
     {

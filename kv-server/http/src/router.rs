@@ -32,6 +32,7 @@ use crate::request::deadline::{self, Deadline};
 use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
 use crate::request::horizon::Horizon;
+use crate::request::leader;
 use crate::request::reply::{self, Body, COVERED_SIZE_MAX, HttpReply, Type};
 use crate::{etcd, plain};
 
@@ -268,7 +269,8 @@ impl Router {
         let (parts, body) = request.into_parts();
         // Boxed because each step of the request stores it again.
         let upload = Box::new(Upload::new(Arc::clone(link), version, body, body_share, grpc));
-        let deadline = form.is_grpc().then(|| Deadline::of(patience, begun));
+        let deadline =
+            form.is_grpc().then(|| Deadline::of(patience, leader::is_required(&parts.headers), begun));
         let unanswered = (!is_long).then(|| link.unanswered.enter());
         let router = Arc::clone(self);
         let link = Arc::clone(link);

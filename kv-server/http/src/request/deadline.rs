@@ -1,7 +1,8 @@
 //! Time for which a write is settled: as long as its gRPC call may take. This module has no I/O.
 //!
 //! A caller that is still waiting wants the outcome, and not an error that leaves it open. JSON and plain
-//! requests name no deadline, so their writes have the default timeout of the store's client.
+//! requests name no deadline, so their writes have the default timeout of the store's client. A caller that requires a
+//! leader would rather turn to another member, so it is answered as soon as etcd would.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ pub(crate) struct Deadline(Instant);
 
 impl Deadline {
     /// Returns the deadline of a call with this [`patience`] that has arrived at `now`.
-    pub(crate) fn of(patience: Option<Duration>, now: Instant) -> Self {
-        let time = patience.unwrap_or(SETTLE_TIME_MAX);
-        Self(now + time.min(SETTLE_TIME_MAX))
+    pub(crate) fn of(patience: Option<Duration>, needs_leader: bool, now: Instant) -> Self {
+        let time_max = if needs_leader { LED_SETTLE_TIME_MAX } else { SETTLE_TIME_MAX };
+        Self(now + patience.unwrap_or(time_max).min(time_max))
     }
 
     /// Returns the time for a write that begins at `now`, or `None` if it is too short to be used as a timeout.
@@ -51,6 +52,8 @@ fn parse(text: &str) -> Option<Duration> {
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 /// Maximum time for which a write is settled. It holds one of the places for writes meanwhile.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The same for a call that requires a leader. It is etcd's default timeout of a request.
+const LED_SETTLE_TIME_MAX: Duration = Duration::from_secs(7);
 /// Minimum timeout of a write. One that is given up keeps its session from being reused, and a hasty caller would
 /// cause many of them. Its write is settled in the default time instead, and the call ends by its own deadline.
 const SETTLE_TIME_MIN: Duration = Duration::from_millis(400);
@@ -80,7 +83,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert("grpc-timeout", timeout.parse().unwrap());
             let now = Instant::from_nanos(7);
-            let left = Deadline::of(patience(&headers), now).time_left(now);
+            let left = Deadline::of(patience(&headers), false, now).time_left(now);
             assert_eq!(left, expected_ms.map(Duration::from_millis), "{timeout}");
         }
     }

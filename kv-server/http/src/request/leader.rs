@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::HeaderMap;
+use hyper::header::HeaderName;
 use rpc_core::runtime::Runtime;
 use tokio::sync::Notify;
 
@@ -12,6 +14,13 @@ use tokio::sync::Notify;
 const ABSENCE_MAX: Duration = Duration::from_secs(1);
 /// Interval at which the node is asked.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// Header with which a client of gRPC asks for an error while there is no leader.
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
+
+/// Returns whether a call of gRPC requires a leader.
+pub(crate) fn is_required(headers: &HeaderMap) -> bool {
+    headers.get(HAS_LEADER).is_some_and(|value| value == "true")
+}
 
 /// Presence of a leader, which all streams share.
 pub(crate) struct Leader {

@@ -2,11 +2,12 @@
 
 use futures_util::future::join_all;
 use kv_client::api::Resolved;
-use kv_http::testing::message::{CompactionRequest, Done};
+use kv_http::testing::message::{CompactionRequest, Done, PutRequest, PutResponse};
 use kv_port::Node;
 
+use crate::support::wire::grpc_client::{GrpcClient, Received};
 use crate::support::wire::unknown::{LONG_STALL, STALL, TIMED_OUT, client_with, stalled, time_out, writes};
-use crate::support::wire::{Port, on_port};
+use crate::support::wire::{Port, SECOND, on_leader_of_three, on_port};
 
 #[test]
 fn an_outcome_that_stays_unknown_has_a_code_that_no_client_repeats() {
@@ -17,6 +18,31 @@ fn an_outcome_that_stays_unknown_has_a_code_that_no_client_repeats() {
             let resolved = port.node.resolve(token.expect(method)).await;
             assert!(matches!(resolved, Ok(Resolved::Settled(_))), "{method}: {resolved:?}");
         }
+    });
+}
+
+#[test]
+fn a_write_that_requires_a_leader_is_answered_as_soon_as_by_etcd() {
+    on_leader_of_three(async |port: Port| {
+        let client = GrpcClient::new(&port).await.with("hasleader", "true");
+        let put = PutRequest { key: "a".into(), ..PutRequest::default() };
+        let _: PutResponse = client.call("etcdserverpb.KV/Put", &put).await.unwrap();
+        port.cluster.isolate(1);
+
+        let began = port.runtime.now();
+        let calls = writes().into_iter().map(async |(method, request)| {
+            let response = client.send(method, request.into()).await;
+            let waited = port.runtime.now() - began;
+            assert!(waited <= 7 * SECOND + SECOND / 10, "{method} took {waited:?}");
+
+            let has_token = response.headers().contains_key("kv-token");
+            let mut answers = Received::new(response);
+            answers.next::<()>().await;
+            let (code, _) = answers.end().await.expect_err(method);
+            assert_eq!(code, if has_token { 2 } else { 14 }, "{method}");
+            has_token
+        });
+        assert!(join_all(calls).await[0], "the put is in the log, so its outcome is unknown");
     });
 }
 
