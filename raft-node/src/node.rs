@@ -669,8 +669,8 @@ impl<S: StateMachine> Node<S> {
     /// Reads rows of the state machine at one revision.
     ///
     /// # Errors
-    /// Fails if no quorum confirmed the read in time, or if the disk failed. If a row on the disk is damaged,
-    /// this read fails, and the node repairs the row or stops.
+    /// Fails if no quorum confirmed a linearizable read in time, if a stale one would lack a write that this node has
+    /// answered, or if the disk failed. If a row on the disk is damaged, this read fails, and the node repairs the row or stops.
     pub async fn read<T: Send>(
         &self,
         consistency: Consistency,
@@ -697,14 +697,39 @@ impl<S: StateMachine> Node<S> {
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
 
+    /// As a stale [`Node::read_versions`] that never waits, and so may lack writes that this node has answered.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    #[doc(hidden)]
+    pub fn read_applied<T>(
+        &self,
+        read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
+    ) -> std::io::Result<T> {
+        self.look(|rows, _| read(rows)).inspect_err(|error| self.lifecycle.host.damage().report(error))
+    }
+
+    /// Makes stale reads include a write that another node has just answered for this one, outside [`Node::write`].
+    #[doc(hidden)]
+    pub fn note_relayed_write(&self) {
+        self.proposals.own_writes.note_unplaced(self.lifecycle.runtime.boot_time());
+    }
+
+    /// Returns the revision that a stale read will have at least. This node may not have applied it yet.
+    #[doc(hidden)]
+    pub fn stale_revision(&self) -> u64 {
+        self.proposals.own_writes.revision(&self.lifecycle)
+    }
+
     /// Waits until the state is fresh enough for a read. Returns a watermark only for a planted bug.
     async fn prepare_read(
         &self,
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Option<Applied>, ReadError> {
-        if consistency == Consistency::Linearizable {
-            reads::catch_up(&self.lifecycle, &self.proposals, deadline).await?;
+        match consistency {
+            Consistency::Linearizable => reads::catch_up(&self.lifecycle, &self.proposals, deadline).await?,
+            Consistency::Stale => reads::await_own_writes(&self.lifecycle, &self.proposals, deadline).await?,
         }
         if !plant::READ_TORN.is_planted() {
             return Ok(None);
@@ -897,7 +922,12 @@ impl<S: StateMachine> Node<S> {
         let deadline = lifecycle.runtime.now() + grace;
         self.proposals.close();
         if let Some(running) = lifecycle.drain().await {
-            let settled = self.proposals.settled();
+            let settled = async {
+                self.proposals.settled().await;
+                // The next start knows nothing of the answered writes, so the saved state should have them. A node that
+                // is cut off stops without them.
+                let _ = reads::await_own_writes(lifecycle, &self.proposals, deadline).await;
+            };
             // The outcome of late proposals is unknown. Their callers have been told so, or will be.
             let _ = lifecycle.runtime.timeout(grace / 2, settled).await;
             if leads_others(running) {

@@ -132,7 +132,8 @@ impl fmt::Display for Hint {
 pub enum Consistency {
     /// The read reflects every write that was answered before it started.
     Linearizable,
-    /// The read reflects the state that one node has applied, and returns its maximum age.
+    /// The read reflects the state that one node has applied, and returns its maximum age. It first waits for the writes
+    /// that this node has answered since it started.
     Stale,
 }
 

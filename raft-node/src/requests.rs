@@ -9,6 +9,7 @@ pub(crate) mod defragment;
 mod leader;
 pub(crate) mod learners;
 pub(crate) mod membership;
+mod own_writes;
 pub(crate) mod proposals;
 pub(crate) mod propose_error;
 mod read_alone;

@@ -136,12 +136,14 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
     let methods = served.snapshots(methods, &incoming);
     let methods = served.serve(methods, method::ASK_ALL, {
         let proposals = proposals.clone();
-        move |ctx, _, asks: Vec<Ask>| {
+        move |ctx, called, asks: Vec<Ask>| {
             let proposals = proposals.upgrade();
             async move {
                 let proposals = proposals.ok_or(Denied::NotRunning)?;
                 let answers = asks.iter().map(|Ask(command)| proposals.propose(command, ctx.deadline));
-                Ok(join_all(answers).await.into_iter().map(AskAnswer::from).collect::<Vec<_>>())
+                let answers = join_all(answers).await;
+                let state = called.lifecycle.host.applied();
+                Ok(answers.into_iter().map(|answer| AskAnswer::new(answer, state)).collect::<Vec<_>>())
             }
         }
     });
@@ -151,7 +153,7 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
             let span = called.lifecycle.spans.begin(|| served_for(method::ASK, &ctx));
             let answer = proposals.ok_or(Denied::NotRunning)?.propose(&command, ctx.deadline).await;
             span.end(word_of(&answer));
-            Ok(AskAnswer::from(answer))
+            Ok(AskAnswer::new(answer, called.lifecycle.host.applied()))
         }
     });
     let methods =

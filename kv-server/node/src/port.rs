@@ -55,7 +55,7 @@ impl Node for PortNode {
     }
 
     fn revision(&self) -> u64 {
-        self.started().map_or(0, |started| started.running.node.look(|_, applied| applied.revision))
+        self.started().map_or(0, |started| started.running.node.stale_revision())
     }
 
     fn status(&self) -> Answer<Status> {
@@ -87,7 +87,7 @@ impl Node for PortNode {
                 RequestContext { timeout: STATUS_TIME_MAX, ..RequestContext::port() },
                 |call| async move {
                     let running = call.service().running().ok_or(KvError::Draining)?;
-                    Ok(admin::liveness(running, call.deadline).await)
+                    Ok(admin::liveness(running))
                 },
             );
             // The timer runs on this thread, because that of the node may hang.
@@ -265,7 +265,7 @@ impl Node for PortNode {
             }
             let write = call.begin_write();
             let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
-            // Serializable reads at this node should see it too. The outcome stands even if this fails.
+            // Watches that begin at this node should see it too. The outcome stands even if this fails.
             let _ = service.runtime().timeout_at(call.deadline, service.logins().catch_up()).await;
             Ok(settled)
         })

@@ -357,9 +357,8 @@ impl Kv for Service {
         Ok(admin::trace(&self.runtime, self.running.wait().await, request.trace))
     }
 
-    async fn health_local(&self, ctx: Ctx) -> Result<Health, Never> {
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        Ok(admin::health_local(&self.admission, self.running.wait().await, deadline).await)
+    async fn health_local(&self, _ctx: Ctx) -> Result<Health, Never> {
+        Ok(admin::health_local(&self.admission, self.running.wait().await))
     }
 
     async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {

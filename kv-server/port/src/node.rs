@@ -33,7 +33,7 @@ pub trait Node: Send + Sync {
     /// Returns what the header of each answer says about the node.
     fn view(&self) -> Soon<View>;
 
-    /// Returns the revision that the node has applied; 0 while it is starting.
+    /// Returns the revision that the node has applied or answered a write with; 0 while it is starting.
     fn revision(&self) -> u64;
 
     /// Returns the status of the node. It may lack the counters.

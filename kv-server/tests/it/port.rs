@@ -7,8 +7,8 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, AuthChange, AuthError, AuthQuestion, Caller, Consistency, Credentials, EndSessions,
-    KeyRange, KvError, KvSessionsClient, MemberChange, Operation, ReadRequest, Resolved, SEQUENCE_WINDOW,
-    Terms, Transaction, Wanted, WriteReply,
+    KeyRange, KvError, KvSessionsClient, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
+    SEQUENCE_WINDOW, Terms, Transaction, Wanted, WriteReply,
 };
 use kv_port::{Commit, Credential, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
@@ -183,6 +183,48 @@ fn a_node_that_is_cut_off_keeps_its_term_and_serves_only_stale_reads() {
         assert!(port.read(anyone(), read("k", Consistency::Linearizable)).await.is_err());
         assert_eq!(port.read(anyone(), read("k", Consistency::Stale)).await.unwrap().items.len(), 1);
         assert_eq!(port.view().await, Ok(view));
+    });
+}
+
+#[test]
+fn stale_reads_include_every_kind_of_write_that_their_node_has_answered() {
+    on_cluster(31, 3, async |cluster: Cluster| {
+        let port = cluster.port(others(cluster.leader(&ALL).await)[0]);
+        let stale_revision =
+            async || port.read(anyone(), read("k", Consistency::Stale)).await.unwrap().revision;
+        let commit = async |op| match port.write(anyone(), op).await {
+            Ok(WriteReply::Committed { revision, .. }) => revision,
+            other => panic!("{other:?}"),
+        };
+
+        let revision = commit(put("k", "1")).await;
+        assert_eq!(port.revision(), revision);
+        assert_eq!(stale_revision().await, revision);
+
+        let revision = commit(put("k", "2")).await;
+        assert_eq!(port.hash(anyone(), None).await.unwrap().unwrap().revision, revision);
+
+        // A lease has no revision.
+        let grant = Transaction { grant_ms: Some(60_000), ..Transaction::default() };
+        port.commit(anyone(), grant.into()).await.unwrap();
+        let leases = LeasesRequest { from: 0, limit: 10, keys: false, consistency: Consistency::Stale };
+        assert_eq!(port.leases(anyone(), leases).await.unwrap().leases.len(), 1);
+    });
+}
+
+#[test]
+fn a_node_that_is_cut_off_before_it_applies_its_write_refuses_stale_reads_and_is_alive() {
+    on_cluster(32, 3, async |cluster: Cluster| {
+        let alone = others(cluster.leader(&ALL).await)[0];
+        let port = cluster.port(alone);
+        write(&port, "k").await;
+        cluster.isolate(alone);
+
+        let began = cluster.clock.now();
+        assert!(port.health().await.unwrap().healthy);
+        assert!(cluster.clock.now() - began < SECOND / 10);
+        let refused = port.read(anyone(), read("k", Consistency::Stale)).await;
+        assert!(matches!(refused, Err(Error::Store(KvError::NotLeader { .. }))), "{refused:?}");
     });
 }
 

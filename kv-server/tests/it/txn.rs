@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthError, Caller, KeyRange, Relation, Wanted};
-use kv_port::WriteError;
 use kv_port::txn::{Compare, Op, Put, Range, Target, Txn, TxnError};
+use kv_port::{Node, WriteError};
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};
 use crate::support::txn::model::Whole;
@@ -89,6 +89,26 @@ fn reads_write_nothing_and_serializable_ones_need_no_quorum() {
         port.context.timeout = Duration::from_secs(1);
         assert_eq!(port.perform(read(true)).await.unwrap(), expected);
         assert!(matches!(port.perform(read(false)).await, Err(TxnError::Node(WriteError::Refused(_)))));
+    });
+}
+
+#[test]
+fn serializable_reads_include_the_writes_that_their_node_has_answered() {
+    on_cluster(4509, 3, async |cluster: Cluster| {
+        for node in others(cluster.leader(&ALL).await) {
+            let port = Port::of(&cluster, node);
+            let one_key = Range::of(KeyRange::of_key(key("a")));
+            for (number, (range, is_at_revision)) in
+                [(one_key.clone(), false), (range("a"), false), (one_key, true)].into_iter().enumerate()
+            {
+                let write = Txn::of(put("a", &number.to_string()));
+                let written = port.node.txn(port.context.clone(), write).await.unwrap().revision;
+                let range =
+                    Range { serializable: true, revision: is_at_revision.then_some(written), ..range };
+                let read = port.one(Op::Range(range)).await.unwrap();
+                assert!(matches!(read, Whole::Range { revision, .. } if revision == written), "{read:?}");
+            }
+        }
     });
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Client;
-use kv_client::api::{Expect, KvError, Limited, Status, VALUE_SIZE_MAX, WriteOp, WriteReply};
+use kv_client::api::{Consistency, Expect, KvError, Limited, Status, VALUE_SIZE_MAX, WriteOp, WriteReply};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::rpc::CallError;
 use rpc_core::sim::sweep;
 
-use crate::support::cluster::{ALL, Cluster, address, key, on_cluster, others, put, simulate};
+use crate::support::cluster::{ALL, CALL, Cluster, address, get, key, on_cluster, others, put, simulate};
 use crate::support::simulation::cas;
 
 #[test]
@@ -126,6 +126,26 @@ fn a_compare_and_set_takes_two_values_of_the_largest_size() {
         assert!(matches!(swapped, WriteReply::Committed { existed: true, .. }), "{swapped:?}");
         assert_eq!(session.write(1, 2, cas(1, 2)).await, swapped, "the same write, sent again");
         assert!(cluster.get(3, "k").await == Some(value(2)), "the bytes differ");
+    });
+}
+
+/// Only the leader can propose such a write, so a follower passes it on as a client does.
+#[test]
+fn a_stale_read_includes_a_compare_and_set_that_its_node_has_relayed() {
+    on_cluster(24, 3, async |cluster: Cluster| {
+        let (leader, session) = cluster.session_of_leader().await;
+        let follower = others(leader)[0];
+        let value = |byte| Bytes::from(vec![byte; VALUE_SIZE_MAX]);
+        session.write(leader, 1, WriteOp::Put { key: key("k"), value: value(1) }).await;
+        let cas = WriteOp::Cas { key: key("k"), expect: Expect::Value(value(1)), value: value(2) };
+        let swapped = session.write(follower, 2, cas).await;
+        let WriteReply::Committed { revision, .. } = swapped else { panic!("{swapped:?}") };
+
+        let read = async || cluster.at(follower).get(get("other", Consistency::Stale)).timeout(CALL).await;
+        assert_eq!(read().await.unwrap().revision, revision);
+        cluster.clock.sleep(Duration::from_secs(1)).await;
+        cluster.isolate(follower);
+        assert_eq!(read().await.unwrap().revision, revision);
     });
 }
 

@@ -391,6 +391,9 @@ pub(crate) enum AskAnswer {
         revision: u64,
         #[serde(rename = "d")]
         detail: Bytes,
+        /// State of the leader that includes the write. Earlier versions do not send it.
+        #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+        applied_at: Option<AppliedAt>,
     },
     #[serde(rename = "x")]
     SessionExpired,
@@ -406,6 +409,16 @@ pub(crate) enum AskAnswer {
     /// The command was proposed, and its outcome is unknown.
     #[serde(rename = "u")]
     Lost,
+}
+
+/// Applied state of a node. Later states are greater.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct AppliedAt {
+    /// Index of the last applied entry.
+    #[serde(rename = "i")]
+    pub(crate) index: u64,
+    #[serde(rename = "r")]
+    pub(crate) revision: u64,
 }
 
 /// Highest format level that a node supports. It is sent without an envelope, so that a node can be asked

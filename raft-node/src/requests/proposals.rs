@@ -25,11 +25,13 @@ use self::forwards::Forward;
 use self::repeats::Repeats;
 use super::batcher::Batcher;
 use super::leader::{ROUTE_BACKOFF, ROUTE_PAUSE, Route, await_leader, refusal, route};
+use super::own_writes::OwnWrites;
 use super::read_index;
 use crate::command::{BODY_SIZE_MAX, Reply, SMALL_BODY_SIZE_MAX};
 use crate::config::Timers;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
+use crate::network::messages::AskAnswer;
 use crate::observe::spans::{Spans, TraceStep};
 use crate::outcome::NodeRefusal;
 use crate::plant;
@@ -64,6 +66,7 @@ pub(crate) struct Proposals {
     entries: Batcher<Entry>,
     forwards: Batcher<Forward>,
     pub(super) reads: Batcher<read_index::Reader>,
+    pub(crate) own_writes: OwnWrites,
     closed: AtomicBool,
     /// Permits for commands that are forwarded to another node.
     places: Semaphore,
@@ -84,6 +87,7 @@ impl Proposals {
             entries: entries::batcher(&lifecycle.runtime, lifecycle.weak_running(), Arc::downgrade(&host)),
             forwards: forwards::batcher(&lifecycle.runtime, lifecycle.weak_running()),
             reads: read_index::batcher(&lifecycle),
+            own_writes: OwnWrites::default(),
             host,
             lifecycle,
             closed: AtomicBool::new(false),
@@ -158,6 +162,8 @@ impl Proposals {
                         until,
                     )
                     .await;
+                    let answer =
+                        answer.inspect(|answer| self.note_own_write(answer)).and_then(forwards::reply_in);
                     span.end(word_of(&answer));
                     answer
                 }
@@ -171,6 +177,15 @@ impl Proposals {
             }
             // Boxed because it is large, and few commands need it.
             Box::pin(await_leader(&self.lifecycle, &mut attempts, until)).await;
+        }
+    }
+
+    /// Makes stale reads wait for the write that the leader has applied, if the answer is that of one.
+    fn note_own_write(&self, answer: &AskAnswer) {
+        let AskAnswer::Settled { applied: true, applied_at, .. } = answer else { return };
+        match applied_at {
+            Some(applied_at) => self.own_writes.note(*applied_at),
+            None => self.own_writes.note_unplaced(self.runtime.boot_time()),
         }
     }
 

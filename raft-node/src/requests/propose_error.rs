@@ -1,7 +1,8 @@
 //! Commands without a reply. Only the answer that the leader gives to another node is a message.
 
 use crate::command::{Record, Reply, Verdict};
-use crate::network::messages::AskAnswer;
+use crate::host::Applied;
+use crate::network::messages::{AppliedAt, AskAnswer};
 use crate::outcome::{NodeRefusal, WriteOutcome};
 
 /// Reason why a command has no reply.
@@ -42,13 +43,15 @@ impl From<Result<Reply, ProposeError>> for WriteOutcome {
     }
 }
 
-impl From<Result<Reply, ProposeError>> for AskAnswer {
-    fn from(answer: Result<Reply, ProposeError>) -> Self {
+impl AskAnswer {
+    /// Returns the message for `answer`. `state` is what this node has applied since it got that answer.
+    pub(crate) fn new(answer: Result<Reply, ProposeError>, state: Applied) -> Self {
         match answer {
             Ok(Reply::Opened { session }) => Self::Opened(session),
             Ok(Reply::SessionsFull) => Self::SessionsFull,
             Ok(Reply::Settled(Record { verdict, revision, detail })) => {
-                Self::Settled { applied: verdict == Verdict::Applied, revision, detail }
+                let applied_at = state.index().map(|index| AppliedAt { index, revision: state.revision });
+                Self::Settled { applied: verdict == Verdict::Applied, revision, detail, applied_at }
             }
             Ok(Reply::SessionExpired) => Self::SessionExpired,
             Ok(Reply::Stale) => Self::Stale,
@@ -66,7 +69,7 @@ impl From<AskAnswer> for Result<Reply, ProposeError> {
         Ok(match answer {
             AskAnswer::Opened(session) => Reply::Opened { session },
             AskAnswer::SessionsFull => Reply::SessionsFull,
-            AskAnswer::Settled { applied, revision, detail } => {
+            AskAnswer::Settled { applied, revision, detail, .. } => {
                 let verdict = if applied { Verdict::Applied } else { Verdict::RolledBack };
                 Reply::Settled(Record { verdict, revision, detail })
             }

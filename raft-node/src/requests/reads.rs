@@ -1,5 +1,7 @@
-//! Linearizable reads: each gets an index from the leader ([`read_index`]), and waits until this node has applied it.
+//! Waits of reads. A linearizable one gets an index from the leader ([`read_index`]), and waits until this node has applied it.
+//! A stale one waits only for the writes that this node has answered ([`super::own_writes`]).
 
+use std::future::pending;
 use std::io;
 use std::pin::pin;
 
@@ -9,6 +11,7 @@ use rpc_core::runtime::Instant;
 use tokio::sync::oneshot;
 
 use super::leader::{ROUTE_BACKOFF, Route, await_leader};
+use super::own_writes::Missing;
 use super::proposals::Proposals;
 use super::read_alone::{self, Shortcut};
 use super::read_index::{self, Reader};
@@ -58,6 +61,40 @@ pub(crate) async fn catch_up(
         return Ok(());
     }
     Box::pin(await_applied(lifecycle, index, deadline)).await
+}
+
+/// Waits until the applied state includes every write that this node has answered.
+pub(crate) async fn await_own_writes(
+    lifecycle: &Lifecycle,
+    proposals: &Proposals,
+    deadline: Instant,
+) -> Result<(), ReadError> {
+    // Boxed because they are large, and most reads need neither.
+    match proposals.own_writes.missing(lifecycle) {
+        Missing::Nothing => Ok(()),
+        Missing::UpTo(at) => Box::pin(fetch_committed(lifecycle, proposals, at.index, deadline)).await,
+        Missing::Unplaced => Box::pin(catch_up(lifecycle, proposals, deadline)).await,
+    }
+}
+
+/// Waits until this node has applied `index`, which is committed.
+async fn fetch_committed(
+    lifecycle: &Lifecycle,
+    proposals: &Proposals,
+    index: u64,
+    deadline: Instant,
+) -> Result<(), ReadError> {
+    // Unasked, the leader would report the commit only with its next entry or heartbeat, and pause between the messages to a
+    // spare follower. A question for an index ends both delays. Its answer is not needed, and neither is a quorum.
+    let prompt = async {
+        attempt(lifecycle, proposals, deadline).await;
+        pending().await
+    };
+    tokio::select! {
+        biased;
+        applied = await_applied(lifecycle, index, deadline) => applied,
+        never = prompt => never,
+    }
 }
 
 /// Asks for an index once, together with the other reads of this node.

@@ -65,6 +65,60 @@ fn a_removed_node_names_the_leader_instead_of_waiting() {
     }
 }
 
+/// The writes between two reads leave time for the leader to treat the follower as spare again.
+#[test]
+fn a_stale_read_includes_the_writes_of_its_node_without_waiting_for_a_heartbeat() {
+    let (cluster, leader) = Cluster::three(77);
+    let mut session = cluster.open(leader, 7);
+    for follower in cluster.others::<2>(leader) {
+        for _ in 0..5 {
+            cluster.pass(Duration::from_millis(117));
+            cluster.add(follower, &mut session, 1);
+            let sum = cluster.add(follower, &mut session, 1);
+
+            let began = cluster.world.now();
+            assert_eq!(read(&cluster, follower, Consistency::Stale, PATIENCE).unwrap().value, sum);
+            let waited = cluster.world.now() - began;
+            assert!(waited < Duration::from_millis(20), "{waited:?}");
+        }
+    }
+}
+
+#[test]
+fn a_node_that_is_cut_off_refuses_stale_reads_only_if_it_lacks_its_own_write() {
+    let (cluster, leader) = Cluster::three(78);
+    let mut session = cluster.open(leader, 7);
+    let [early, late] = cluster.others(leader);
+    cluster.add(early, &mut session, 1);
+    cluster.agree();
+    cluster.add(late, &mut session, 1);
+    cluster.isolate(early);
+    cluster.isolate(late);
+
+    let began = cluster.world.now();
+    assert!(read(&cluster, early, Consistency::Stale, PATIENCE).unwrap().value >= 1);
+    assert_eq!(cluster.world.now(), began);
+    let refused = read(&cluster, late, Consistency::Stale, PATIENCE);
+    assert!(matches!(refused, Err(ReadError::Refused(NodeRefusal::NotLeader { .. }))), "{refused:?}");
+    assert!(cluster.world.now() - began < Duration::from_millis(1_100));
+
+    cluster.heal();
+    cluster.agree();
+    assert_eq!(read(&cluster, late, Consistency::Stale, PATIENCE).unwrap().value, 2);
+}
+
+#[test]
+fn a_node_applies_its_own_writes_before_it_stops() {
+    let (mut cluster, leader) = Cluster::three(79);
+    let mut session = cluster.open(leader, 7);
+    let follower = cluster.other_than(leader);
+    cluster.add(follower, &mut session, 1);
+    cluster.ask(follower, PATIENCE, async |node, _| node.shutdown(PATIENCE).await);
+    cluster.isolate(follower);
+    cluster.restart(follower);
+    assert_eq!(read(&cluster, follower, Consistency::Stale, PATIENCE).unwrap().value, 1);
+}
+
 #[test]
 fn a_stale_read_knows_its_age() {
     let (cluster, leader) = Cluster::three(72);

@@ -52,7 +52,7 @@ pub(crate) async fn identity(gateway: &Gateway) -> Result<Identity, Fault> {
     Ok(Identity { cluster, node })
 }
 
-/// Returns the header of an answer that belongs to no revision. It has the one that the node has applied.
+/// Returns the header of an answer that belongs to no revision. It has the newest one that the node knows.
 pub(crate) async fn recent(gateway: &Gateway) -> Result<ResponseHeader, Fault> {
     let identity = identity(gateway).await?;
     Ok(ResponseHeader { revision: int(gateway.node.revision()), ..identity.node })

@@ -29,7 +29,8 @@ const SHARED_TIME_MIN: Duration = Duration::from_millis(500);
 /// Size in bytes of its commands from which on a call takes no further one.
 const CALL_SIZE_FULL: usize = 128 << 10;
 
-type Answer = Result<Reply, ProposeError>;
+/// Answer of the leader, or the reason why there is none.
+type Answer = Result<AskAnswer, ProposeError>;
 
 /// Write that waits for a shared call.
 pub(super) struct Forward {
@@ -68,8 +69,7 @@ pub(super) async fn forward(
         && scope::trace().is_none();
     if !may_share {
         // Boxed because it is large, and few commands need it.
-        let answer = Box::pin(call(running, &leader, method::ASK, deadline, Ask(command.clone()))).await;
-        return answer.and_then(reply_in);
+        return Box::pin(call(running, &leader, method::ASK, deadline, Ask(command.clone()))).await;
     }
 
     let (answer, answered) = oneshot::channel();
@@ -105,14 +105,17 @@ async fn send(running: &Running, writes: Vec<Forward>) {
     let answers: Result<Vec<AskAnswer>, _> =
         call(running, &writes[0].leader, method::ASK_ALL, deadline, asks).await;
     let answers: Vec<Answer> = match answers {
-        Ok(answers) if answers.len() == writes.len() => answers.into_iter().map(reply_in).collect(),
+        Ok(answers) if answers.len() == writes.len() => answers.into_iter().map(Ok).collect(),
         Ok(_) => vec![Err(ProposeError::Lost); writes.len()],
         Err(error) => vec![Err(error); writes.len()],
     };
     for (write, answer) in writes.into_iter().zip(answers) {
         let answer = match answer {
             // The time of another write was over. This one is tried again.
-            Err(ProposeError::Refused(NodeRefusal::Deadline)) if write.deadline > deadline => {
+            Ok(AskAnswer::Refused(NodeRefusal::Deadline))
+            | Err(ProposeError::Refused(NodeRefusal::Deadline))
+                if write.deadline > deadline =>
+            {
                 Err(ask_again())
             }
             answer => answer,
@@ -151,7 +154,7 @@ async fn call<R: DeserializeOwned + Send + 'static>(
 }
 
 /// Returns what the leader's answer to one command means for this node.
-fn reply_in(answer: AskAnswer) -> Answer {
+pub(super) fn reply_in(answer: AskAnswer) -> Result<Reply, ProposeError> {
     match answer.into() {
         // That node is not the leader (any more). Another one will be.
         Err(ProposeError::Refused(NodeRefusal::Draining | NodeRefusal::NotMember)) => Err(ask_again()),

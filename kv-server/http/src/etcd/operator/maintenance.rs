@@ -29,7 +29,7 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
     let alarms = gateway.node.raised_alarms().into_iter().map(line);
     let size = int(gateway.node.data_size().unwrap_or_default());
     Ok(StatusResponse {
-        header: Some(ResponseHeader { revision: int(status.revision), ..header }),
+        header: Some(ResponseHeader { revision: int(status.revision).max(header.revision), ..header }),
         version: ETCD_VERSION.to_owned(),
         db_size: size,
         leader,

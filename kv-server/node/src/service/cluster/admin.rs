@@ -13,7 +13,6 @@ use kv_client_requests::survey;
 use raft_node::backup::Backup;
 use raft_node::host::HistoryUse;
 use raft_node::machine::StateMachine;
-use raft_node::outcome::{Consistency, ReadError};
 use raft_node::spans::Span;
 use raft_node::status::{LogPosition, MemberStatus};
 use rpc_core::driver::usage::Usage;
@@ -121,27 +120,25 @@ pub(crate) fn trace(runtime: &Runtime, running: &Running, trace: u128) -> Traced
 }
 
 /// Returns whether the node is [alive](liveness), its disk completes its syncs, and its audit file works.
-pub(crate) async fn health_local(admission: &AdmissionState, running: &Running, deadline: Instant) -> Health {
+pub(crate) fn health_local(admission: &AdmissionState, running: &Running) -> Health {
     let fault = readiness::failure(&running.node).or_else(|| readiness::stall(&running.node));
     match fault.or_else(|| Some(admission.audit_fault()?.to_string())) {
         Some(reason) => Health { healthy: false, reason: Some(reason) },
-        None => liveness(running, deadline).await,
+        None => liveness(running),
     }
 }
 
 /// Returns whether the node has no need of a restart. This requires that the process answers, that it has not
 /// stopped after a failure, and that it can read a row. A quorum is not required.
-pub(crate) async fn liveness(running: &Running, deadline: Instant) -> Health {
+pub(crate) fn liveness(running: &Running) -> Health {
     let reason = match readiness::failure(&running.node) {
         // A restart would forget why the node has stopped.
         Some(_) if running.node.condition().is_stop_unrecorded => None,
         Some(reason) => Some(reason),
         // A restart does not help such a disk, and a read could hang on it.
         _ if running.node.condition().stalled_for.is_some() => None,
-        _ => match running.node.read(Consistency::Stale, deadline, |rows| rows.get(b"")).await {
-            Err(ReadError::Disk(error)) => Some(format!("disk: {error}")),
-            Ok(_) | Err(ReadError::Refused(_) | ReadError::Deadline) => None,
-        },
+        // A stale read may wait for the leader.
+        _ => running.node.read_applied(|rows| rows.get(b"")).err().map(|error| format!("disk: {error}")),
     };
     Health { healthy: reason.is_none(), reason }
 }

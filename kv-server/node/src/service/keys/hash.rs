@@ -11,10 +11,12 @@ use kv_port::history::KeysHash;
 use kv_port::{Error, RequestContext};
 use raft_node::host::{Compacted, PinError};
 use raft_node::machine::{Version, VersionsRead};
+use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::compaction;
 use crate::machine::keys::{self, Found};
+use crate::replica::refusal;
 use crate::service::admit::admission::Load;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::{AdmissionState, access};
@@ -33,6 +35,10 @@ pub(in crate::service) async fn hash(
     // The client may know the revision from another member.
     if revision.is_some_and(|revision| revision > node.look(|_, applied| applied.revision)) {
         access::catch_up(node, deadline).await?;
+    } else {
+        // The hash includes the writes and compactions that this node has answered.
+        let read = node.read(Consistency::Stale, deadline, |_| Ok(())).await;
+        read.map_err(|error| refusal::of_read(error, node))?;
     }
     let pin = match revision {
         Some(revision) => node.pin_at(revision).map_err(|Compacted { begin }| compacted(begin))?,

@@ -1,7 +1,7 @@
 //! Get and range reads, of the present keys and at earlier revisions.
 //!
 //! A linearizable read first waits until this node has applied all that the leader has committed. In a standby cluster, it also
-//! waits for the source.
+//! waits for the source. A stale read waits only for the writes that this node has answered.
 
 use std::io;
 

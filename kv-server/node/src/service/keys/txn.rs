@@ -141,8 +141,8 @@ impl KeysState {
             if let Some(performed) = get::answer(running, key, consistency, deadline).await? {
                 return Ok(Ok(performed));
             }
-        } else if consistency == Consistency::Linearizable {
-            running.catch_up(deadline).await?;
+        } else {
+            running.read(consistency, deadline, |_| Ok(())).await?;
         }
         // Boxed so that a get is small.
         Box::pin(self.read_applied(running, txn, reader, deadline)).await

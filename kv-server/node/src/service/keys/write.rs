@@ -212,6 +212,7 @@ async fn ask_leader(
     }
     match call.once().await {
         Ok(WriteAnswer { reply, leader }) => {
+            running.node.note_relayed_write();
             Ok(WriteAnswer { reply, leader: leader.or_else(|| running.other_leader()) })
         }
         Err(CallError::Method(error)) => Err(error),

@@ -23,6 +23,7 @@ use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Running;
+use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
 use crate::service::keys::limits::Space;
 use crate::service::keys::prepare::Proposed;
@@ -61,8 +62,10 @@ impl Logins<'_> {
         // Operators need a snapshot and the status most when there is no quorum. A token for an outdated password gives
         // nothing else, because every node that has the new one refuses it.
         let is_alone = !running.node.hears_leader() && running.requires_users();
-        let consistency = if is_alone { Consistency::Stale } else { Consistency::Linearizable };
-        let (settings, user) = read_user(running, &credentials.name, consistency, read_by).await?;
+        if !is_alone {
+            access::catch_up(&running.node, read_by).await?;
+        }
+        let (settings, user) = read_user(running, &credentials.name)?;
         let signer = Signer::new(&settings, running.cluster()?).ok_or(AuthError::NotEnabled)?;
         let stored = user.as_ref().and_then(|user| user.password.as_ref());
         let checked =
@@ -166,15 +169,9 @@ fn without_password(change: &AuthChange) -> AuthChange {
     change
 }
 
-async fn read_user(
-    running: &Running,
-    name: &str,
-    consistency: Consistency,
-    deadline: Instant,
-) -> Result<(Settings, Option<User>), KvError> {
+fn read_user(running: &Running, name: &str) -> Result<(Settings, Option<User>), KvError> {
     let user = |rows: &dyn VersionsRead| Ok((auth::settings(rows)?, auth::user(rows, name)?));
-    let read = running.node.read_versions(consistency, deadline, user).await;
-    read.map(|read| read.value).map_err(|error| refusal::of_read(error, &running.node))
+    running.node.read_applied(user).map_err(|error| KvError::Disk { reason: error.to_string() })
 }
 
 pub(in crate::service) async fn answer(
