@@ -17,7 +17,7 @@ SLOW_SIZE = 6_000_000
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
 @pytest.mark.parametrize("version", ["--http1.1", "--http2-prior-knowledge"], ids=["http1", "http2"])
 def test_downloads_over_a_slow_link_are_completed(rig: Rig, version: str, has_tls: bool) -> None:
-    rig.run("ip", *"link set lo mtu 1500 gso_max_size 1500".split())
+    rig.run("ip", "link", "set", "lo", "mtu", 1500, "gso_max_size", 1500)
     certificates = Certificates(rig, "reader") if has_tls else None
     cluster = Cluster(rig, 1, options={"memory": "256MiB"}, certificates=certificates).up()
     value = random.randbytes(VALUE_SIZE)
@@ -29,10 +29,10 @@ def test_downloads_over_a_slow_link_are_completed(rig: Rig, version: str, has_tl
         curl += ["--cert", certificates.certificate("reader"), "--key", certificates.key("reader")]
     files = [rig.folder / f"download{number}" for number in range(DOWNLOAD_COUNT)]
 
-    rig.run("tc", *"qdisc add dev lo root tbf rate 4mbit burst 64k latency 200ms".split())
+    rig.run("tc", "qdisc", "add", "dev", "lo", "root", "tbf", "rate", "4mbit", "burst", "64k", "latency", "200ms")
     downloads = [rig.start(file.name, *curl, "--output", file) for file in files]
     eventually("the slow part", lambda: sum(file.stat().st_size for file in files if file.exists()) > SLOW_SIZE)
-    rig.run("tc", *"qdisc delete dev lo root".split())
+    rig.run("tc", "qdisc", "delete", "dev", "lo", "root")
 
     for download, file in zip(downloads, files, strict=True):
         download.wait()
