@@ -107,7 +107,7 @@ restore:
   # Without one of the next two values, a snapshot is read from standard input.
   # Point of the continuous backups: a time, a revision, or `latest`.
   until: ""
-  # Id of the cluster whose backups `until` means, or its beginning, if the target has several.
+  # Id of the cluster whose backups `until` means, or its beginning. Required if the target has several.
   cluster: ""
   # Claim with the data of a surviving member.
   fromClaim: ""

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_backup::{Archive, Catalogue, Error, Reader, Until, choose, histories, holding, prove};
+use kv_backup::{Archive, Catalogue, Error, Reader, Until, histories, holding, prove};
 use kv_client::api::{AuthAnswer, AuthQuestion, Consistency, LeasesRequest};
 use kv_server::offline;
 
@@ -21,7 +21,7 @@ pub(super) struct Restored {
 /// Sentence with which a restore is refused.
 pub(super) type Refusal = String;
 
-/// Checks the backups of a healthy cluster: they become current, and what the target offers by default is this cluster's state.
+/// Checks the backups of a healthy cluster: they become current, and their latest state is one of this cluster.
 pub(super) async fn audit(operator: &mut Operator) -> Result<(), String> {
     let revision = await_upload(operator).await?;
     let archive = shared(operator);
@@ -34,9 +34,10 @@ pub(super) async fn audit(operator: &mut Operator) -> Result<(), String> {
     );
     let restored = holding(&link, async {
         let all = list(&archive).await?;
-        // The operator can always name the history, which is the one with the newest piece.
-        let own = all.iter().max_by_key(|history| newest_upload(operator, history));
-        let history = choose(&all, Until::Latest).or(own).ok_or("the target has no backups")?;
+        // The operator names the history. The present leader may not have uploaded yet, so its cluster breaks a tie.
+        let cluster = operator.await_leader().await?.1.node().cluster();
+        let rank = |it: &&Catalogue| (newest_upload(operator, it), Some(it.series.cluster) == cluster);
+        let history = all.iter().max_by_key(rank).ok_or("the target has no backups")?;
         restore(operator, &link, history, Until::Latest).await
     });
     let restored =

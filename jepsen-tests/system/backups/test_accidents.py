@@ -75,6 +75,33 @@ def test_a_folder_that_is_not_shared_fails_the_check_and_is_not_restored_as_the_
     new.server("restore", "--until", str(kept))
 
 
+@pytest.mark.gate
+def test_after_a_drill_the_operator_names_the_cluster(rig: Rig) -> None:
+    settings = place(rig)
+    real = ConfiguredCluster(rig, 1, options=settings).up()
+    revision = save(real, "real")
+    real_id = real.server("backup", "verify", "--output=json").json()["cluster"]
+    drill = ConfiguredCluster(rig, 1, name="drill", options=settings)
+    drill_id = drill.server("restore", "--until", "latest", "--output=json").json()["cluster"]
+    save(drill.up(), "drill")
+    drill.kill()
+    real.kill()
+
+    new = ConfiguredCluster(rig, 1, name="new", options=settings)
+    listed = new.server("backup", "list").stdout.strip()
+    assert f"cluster {real_id}\n  founded empty\n" in listed
+    assert f"cluster {drill_id}\n  restored from revision {revision} of cluster {real_id}\n" in listed
+    for command in (["restore"], ["verify"], ["backup", "verify"]):
+        for until in ("latest", str(revision), "1s ago"):
+            asked = new.server(*command, "--until", until, code=1)
+            assert asked.says("--cluster") and listed in asked.output, asked
+    assert listed in new.server("restore", "--until", "latest", "--cluster", "x", code=1).output
+
+    new.server("restore", "--until", "latest", "--cluster", real_id[:8])
+    new.options = {}
+    assert new.up().kv("list").output.split() == ["real"]
+
+
 def test_both_sides_of_a_fork_are_restored_by_their_names(rig: Rig) -> None:
     settings = place(rig)
     original = ConfiguredCluster(rig, 1, options=settings).up()

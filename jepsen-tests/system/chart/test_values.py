@@ -29,6 +29,10 @@ ACCEPTED = [
         f"{BUCKET},serviceAccountName=role,restore.enabled=true,restore.until=latest,restore.cluster=e967",
         "--cluster=e967",
     ),
+    (
+        f"{BUCKET},serviceAccountName=role,restore.enabled=true,restore.until=latest,restore.cluster=e967-1-fork-0a",
+        "--cluster=e967-1-fork-0a",
+    ),
     ("backup.claim=shared,backup.keySecret=backups", 'claimName: "shared"'),
     ("settings.strict_auth=false", "name: KV_STRICT_AUTH"),
     ("networkPolicy.enabled=true", "{port: 7301, protocol: UDP}"),

@@ -2,7 +2,6 @@
 
 pub(crate) mod artifact;
 pub(crate) mod catalogue;
-pub(crate) mod choice;
 pub(crate) mod clock;
 pub(crate) mod descent;
 pub(crate) mod fork;

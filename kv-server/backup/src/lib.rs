@@ -29,7 +29,6 @@ mod writer;
 pub use archive::{Archive, MemoryCharge};
 pub use chains::artifact::Artifact;
 pub use chains::catalogue::{Catalogue, Chain, Until};
-pub use chains::choice::choose;
 pub use chains::descent::{Ancestors, histories};
 pub use chains::fork::find_fork;
 pub use error::Error;

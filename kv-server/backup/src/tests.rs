@@ -424,24 +424,6 @@ fn daily_snapshots_keep_a_day_of_changes_and_extra_ones_do_not_shorten_it() {
 }
 
 #[test]
-fn a_cluster_that_began_empty_does_not_pass_for_the_latest_backup() {
-    on_site(async |site| {
-        let of = |cluster| Site { series: Series { cluster, rollbacks: 0 }, ..site.clone() };
-        let chosen = |catalogues: &[Catalogue], until| choose(catalogues, until).map(|it| it.series.cluster);
-        let mut catalogues = Vec::new();
-        for (cluster, revision) in [(1, 500), (2, 5_000_000_000_000), (3, 1)] {
-            of(cluster).full(revision).await;
-            catalogues.push(of(cluster).catalogue().await);
-            site.archive.runtime.sleep(HOUR).await;
-        }
-        assert_eq!(chosen(&catalogues[..2], Until::Latest), Some(2), "it was restored from the first");
-        assert_eq!(chosen(&catalogues[..2], Until::TimeMs(catalogues[0].fulls[0].time_ms + 1)), Some(1));
-        assert_eq!(chosen(&catalogues, Until::Revision(500)), Some(1));
-        assert_eq!(chosen(&catalogues, Until::Latest), None);
-    });
-}
-
-#[test]
 fn the_format_of_records_is_pinned() {
     let records = [
         Record::Revision { revision: 1, time_ms: 2 },

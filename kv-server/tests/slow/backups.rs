@@ -5,7 +5,7 @@ mod month;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kv_backup::{Catalogue, Keep, Pruner, Until, choose};
+use kv_backup::{Catalogue, Keep, Pruner, Until};
 use kv_client::api::{
     Attach, AuthChange, AuthQuestion, Consistency, Credentials, Item, KeyRange, LeasesRequest, Operation,
     Transaction,
@@ -277,14 +277,12 @@ async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
 fn a_cluster_that_has_started_over_keeps_the_earlier_backups() {
     on_idle_cluster(1, 3, async |cluster: Cluster| {
         let site = after_loss_of_all_volumes(cluster).await;
-        // Not even a higher revision makes the new cluster pass for the latest.
         for value in ["1", "2", "3"] {
             set(&site.client(), "k", value).await;
         }
         site.backed_up().await;
-        let (archive, earlier) = site.catalogue().await;
+        let (archive, _) = site.catalogue().await;
         let new = archive.series().await.unwrap().into_iter().find(|series| *series != site.series).unwrap();
-        assert!(choose(&[earlier, Catalogue::load(&archive, new).await.unwrap()], Until::Latest).is_none());
         let catalogue = Catalogue::load(&archive, new).await.unwrap();
         Pruner::new(Keep { hours: 1, days: 0, weeks: 0 }, Schedule::default().full)
             .prune(&archive, catalogue)

@@ -39,8 +39,6 @@ fn a_copy_that_uploads_only_a_snapshot_is_a_history_of_its_own() {
         let found = site.histories().await;
         let names: Vec<String> = found.iter().map(Catalogue::name).collect();
         assert_eq!(names, [2, 3].map(|digest| format!("{SERIES}-fork-{digest:08x}")));
-        assert!(choose(&found, Until::Latest).is_none() && choose(&found, Until::Revision(4)).is_none());
-        assert!(choose(&found, Until::Revision(2)).is_some(), "both have the same state before the fork");
         for (history, expected) in found.into_iter().zip([(1, 6), (4, 4)]) {
             let proof = prove(&site.archive, history, Until::Latest).await.unwrap();
             assert_eq!((proof.chain.full.end.revision, proof.reached.revision), expected);
@@ -82,19 +80,12 @@ fn many_elections_without_an_upload_are_no_fork() {
 }
 
 #[test]
-fn only_a_cluster_that_was_restored_from_another_one_takes_its_place() {
+fn a_restored_cluster_names_its_source() {
     on_site(async |site| {
-        site.full(500).await;
-        for (source, is_chosen) in [(SERIES.cluster, true), (99, false)] {
-            site.archive.runtime.sleep(HOUR).await;
-            let beginning = Some(Beginning::Restored { cluster: Some(source), revision: 500 });
-            let series = Series { cluster: source + 1, rollbacks: 0 };
-            let restored =
-                Site { series, origin: Some(Origin { beginning, ..Origin::default() }), ..site.clone() };
-            restored.full(5_000_000_000_000).await;
-            let all = [site.histories().await, restored.histories().await].concat();
-            assert_eq!(choose(&all, Until::Latest).map(|it| it.series), is_chosen.then_some(series));
-        }
+        let beginning = Some(Beginning::Restored { cluster: Some(99), revision: 500 });
+        let restored = Site { origin: Some(Origin { beginning, ..Origin::default() }), ..site.clone() };
+        restored.full(5_000_000_000_000).await;
+        assert_eq!(restored.histories().await[0].beginning, beginning);
     });
 }
 

@@ -48,8 +48,15 @@ pub(super) fn list(location: BackupArgs, config: Option<String>, format: Format)
     })?;
     match format {
         Format::Json => print_json(&list),
-        Format::Simple => print(&text(&list)),
+        Format::Simple if list.clusters.is_empty() => print(&format!("{} has no backups\n", list.target)),
+        Format::Simple => print(&text(&list.clusters)),
     }
+}
+
+/// Returns the lines of `backup list` for these histories.
+pub(super) fn clusters_text(archive: &Archive, catalogues: Vec<Catalogue>) -> String {
+    let clusters: Vec<_> = catalogues.into_iter().map(|catalogue| describe(archive, catalogue)).collect();
+    text(&clusters)
 }
 
 /// Returns the catalogues of all histories that have backups, the one with the newest last.
@@ -127,12 +134,9 @@ fn describe(archive: &Archive, mut catalogue: Catalogue) -> ClusterObject {
     }
 }
 
-fn text(list: &ListObject) -> String {
-    if list.clusters.is_empty() {
-        return format!("{} has no backups\n", list.target);
-    }
+fn text(clusters: &[ClusterObject]) -> String {
     let mut text = String::new();
-    for ClusterObject { cluster, origin, chains, problems } in &list.clusters {
+    for ClusterObject { cluster, origin, chains, problems } in clusters {
         text.push_str(&format!("cluster {cluster}\n"));
         if let Some(origin) = origin {
             text.push_str(&format!("  {origin}\n"));

@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, choose, holding, prove_and_report};
+use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, holding, prove_and_report};
 use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
@@ -17,7 +17,7 @@ use raft_node::offline::{Founded, describe_restore};
 use rpc_core::runtime::Runtime;
 use serde::Serialize;
 
-use super::backup_list::catalogues;
+use super::backup_list::{self, catalogues};
 use super::guard;
 use super::report::{Format, count, print_json};
 use crate::config::backup::BackupArgs;
@@ -35,7 +35,7 @@ pub(crate) struct ChainArgs {
     /// State in the backups: `latest`, a revision, or a time such as 14:02, 2026-03-01T13:02:00Z or '10m ago'
     #[arg(long, value_name = "POINT")]
     until: Option<String>,
-    /// Id of the cluster whose backups are meant, or its beginning, as `backup list` shows it
+    /// Id of the cluster whose backups are meant, or its beginning, as `backup list` shows it. Required if the target has several
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]
@@ -166,9 +166,8 @@ impl Verified {
     async fn find(runtime: &Runtime, archive: Archive, args: &ChainArgs) -> Result<Self, Exit> {
         let until = parse_until(args.until.as_deref(), runtime.wall_ms())?;
         let all = catalogues(&archive).await?;
-        let has_several = all.len() > 1;
         let names: Vec<(u128, String)> = all.iter().map(|it| (it.series.cluster, it.name())).collect();
-        let catalogue = select(&archive, all, args.cluster.as_deref(), until)?;
+        let catalogue = select(&archive, all, args.cluster.as_deref())?;
         let series = catalogue.series;
         let name = catalogue.name();
         let end_ms = catalogue.artifacts().map(|artifact| artifact.time_ms).max().unwrap_or_default();
@@ -185,13 +184,6 @@ impl Verified {
             warnings.push(format!(
                 "this cluster was copied or rolled back, and also has backups as {}. Any of them may be the original's",
                 others.join(", ")
-            ));
-        }
-        // A revision belongs to one cluster, but a time does not.
-        if has_several && args.cluster.is_none() && !matches!(until, Until::Revision(_)) {
-            warnings.push(format!(
-                "{archive} has backups of several clusters, and this one began last before that moment. If it was \
-                 only a trial, see `kv-server backup list`, and name another with --cluster"
             ));
         }
         Ok(Self { archive, series, name, until, proof, warnings })
@@ -255,28 +247,29 @@ fn parse_until(text: Option<&str>, now_ms: u64) -> Result<Until, ConfigError> {
     }
 }
 
-/// Returns the catalogue of the cluster that is meant.
-fn select(
-    archive: &Archive,
-    mut all: Vec<Catalogue>,
-    id: Option<&str>,
-    until: Until,
-) -> Result<Catalogue, Exit> {
+/// Returns the catalogue of the cluster that `id` names, or of the only one.
+///
+/// The backups cannot tell which of several is the real one: a trial restore looks like a real restore, and an idle
+/// cluster uploads nothing.
+fn select(archive: &Archive, mut all: Vec<Catalogue>, id: Option<&str>) -> Result<Catalogue, Exit> {
     if all.is_empty() {
         return Err(Exit::Backups(format!("{archive} has no backups")));
     }
-    let names: Vec<String> = all.iter().map(Catalogue::name).collect();
-    if let Some(id) = id {
-        let is_whole = names.iter().any(|name| name == id);
-        all.retain(|it| if is_whole { it.name() == id } else { it.name().starts_with(id) });
-    }
-    choose(&all, until).cloned().ok_or_else(|| {
-        Exit::Backups(format!(
-            "it is not clear which cluster is meant: {archive} has backups of {}. See `kv-server backup list`, and \
-             name one with --cluster",
-            names.join(", ")
-        ))
-    })
+
+    // The name of a cluster is also the beginning of the names of its later histories.
+    let prefix = id.unwrap_or_default();
+    let is_whole = all.iter().any(|it| it.name() == prefix);
+    let is_named =
+        |it: &Catalogue| if is_whole { it.name() == prefix } else { it.name().starts_with(prefix) };
+    let named: Vec<usize> = (0..all.len()).filter(|index| is_named(&all[*index])).collect();
+    let problem = match (&named[..], id) {
+        ([only], _) => return Ok(all.swap_remove(*only)),
+        ([], _) => format!("{archive} has no backups of a cluster `{prefix}`"),
+        (_, Some(_)) => format!("{archive} has backups of several clusters that begin with `{prefix}`"),
+        (_, None) => format!("{archive} has backups of several clusters"),
+    };
+    let list = backup_list::clusters_text(archive, all);
+    Err(Exit::Backups(format!("{problem}. Name one of these with --cluster:\n{}", list.trim_end())))
 }
 
 fn unreadable(error: kv_backup::Error) -> Exit {
