@@ -111,6 +111,8 @@ restore:
   cluster: ""
   # Claim with the data of a surviving member.
   fromClaim: ""
+  # Accepts a file of etcd without a checksum, such as a copy of member/snap/db.
+  skipHashCheck: false
 
 # Prefix of all names. By default, the name of the release.
 fullnameOverride: ""

@@ -19,6 +19,7 @@ ACCEPTED = [
     ("monitoring.serviceMonitor=true,monitoring.rules=true", 'up{job="kv-etcd/default/kv"}'),
     ("spread.nodes=required,spread.zones=required", "DoNotSchedule"),
     ("restore.enabled=true,restore.fromClaim=data-old-1", "[recover, /survivor,"),
+    ("restore.enabled=true,restore.skipHashCheck=true", '[restore, "-", --skip-hash-check, --id,'),
     ("ipv6=true,settings.max_request_bytes=2000000", '"2000000"'),
     (f"{BUCKET},backup.credentialsSecret=s3,settings.backup_every=5s", 'value: "/backup-credentials/credentials"'),
     (

@@ -50,7 +50,7 @@ spec:
         - --members=0={{ include "kv.members" . | replace "{}" "0" }}
         - --data=/data
       {{- else }}
-      args: [restore, "-", --id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
+      args: [restore, "-", {{ if .Values.restore.skipHashCheck }}--skip-hash-check, {{ end }}--id, "0", --members, "0={{ include "kv.members" . | replace "{}" "0" }}", --data, /data]
       stdin: true
       stdinOnce: true
       {{- end }}

@@ -13,6 +13,7 @@ use kv_etcd_file::{Reader, Role, User, UserOptions, Writer};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
+use super::fed;
 use crate::support::http::{request, request_with};
 use crate::support::http_users::change;
 use crate::support::process::{Client, DEADLINE, address, free_ports, offline, single};
@@ -54,10 +55,14 @@ async fn reported(client: &Client, mut command: Command) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-async fn restore(client: &Client, port: u16, file: &Path, data: &Path) -> Value {
+fn restoring(port: u16, file: &Path, data: &Path) -> Command {
     let mut command = offline("restore", file);
     command.args(single(port, data).as_std().get_args().skip(1));
-    reported(client, command).await
+    command
+}
+
+async fn restore(client: &Client, port: u16, file: &Path, data: &Path) -> Value {
+    reported(client, restoring(port, file, data)).await
 }
 
 fn users_in(file: &[u8]) -> Vec<User> {
@@ -156,7 +161,9 @@ async fn users_of_etcd_log_in_after_its_database_was_copied() {
     let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
     let (file, data) = (folder.path().join("db"), folder.path().join("new"));
     fs::write(&file, &snapshot[..snapshot.len() - 32]).unwrap();
-    let notes = restore(&client, port, &file, &data).await["notes"].to_string();
+    let mut command = restoring(port, &file, &data);
+    command.arg("--skip-hash-check");
+    let notes = reported(&client, command).await["notes"].to_string();
     assert!(notes.contains("it has no checksum"), "{notes}");
     let _node = start(&client, port, &data).await;
 
@@ -172,4 +179,39 @@ async fn users_of_etcd_log_in_after_its_database_was_copied() {
     assert!(log_in(&client, port, "alice", "U*U").await.is_some());
     assert_eq!(log_in(&client, port, "bob", "U*U").await, None);
     assert_eq!(log_in(&client, port, "alice", "wrong").await, None);
+}
+
+#[tokio::test]
+async fn a_file_without_a_checksum_needs_a_flag_and_a_wrong_checksum_is_always_refused() {
+    let mut writer = Writer::new(tempfile::tempfile().unwrap());
+    writer.auth(false, 1);
+    let mut snapshot = Vec::new();
+    writer.finish(1, &mut snapshot).unwrap();
+    let database = snapshot[..snapshot.len() - 32].to_vec();
+    let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
+    packed.write_all(&database).unwrap();
+    let packed = packed.finish().unwrap();
+
+    let client = Client::start();
+    let (port, folder) = (free_ports(1), tempfile::tempdir().unwrap());
+    let (file, data, stdin) = (folder.path().join("db"), folder.path().join("new"), Path::new("-"));
+    for content in [&database, &packed] {
+        fs::write(&file, content).unwrap();
+        for from in [file.as_path(), stdin] {
+            for command in [offline("verify", from), restoring(port, from, &data)] {
+                let (code, said) = fed(&client, command, content).await;
+                assert!(code == Some(1) && said.contains("add --skip-hash-check"), "{code:?}: {said}");
+            }
+        }
+    }
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "only the guard is there");
+
+    *snapshot.last_mut().unwrap() ^= 1;
+    for (content, expected, part) in [(&packed, 0, "it has no checksum"), (&snapshot, 1, "checksum is wrong")]
+    {
+        let mut command = offline("verify", stdin);
+        command.arg("--skip-hash-check");
+        let (code, said) = fed(&client, command, content).await;
+        assert!(code == Some(expected) && said.contains(part), "{code:?}: {said}");
+    }
 }

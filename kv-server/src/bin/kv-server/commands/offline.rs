@@ -11,7 +11,7 @@ use raft_node::disk::real::Original;
 use raft_node::offline::{Inspection, SnapshotStream, SnapshotSummary, describe_restore, verify_stream};
 
 use self::from_backups::ChainArgs;
-use self::from_etcd::Snapshot;
+use self::from_etcd::{ChecksumArgs, Snapshot};
 use self::report::{Format, NewCluster};
 use self::source::{Source, failed};
 use crate::config::backup::BackupArgs;
@@ -51,6 +51,8 @@ pub(crate) struct VerifyArgs {
     #[arg(conflicts_with_all = ["until", "backup_to", "config"])]
     file: Option<PathBuf>,
     #[command(flatten)]
+    checksum: ChecksumArgs,
+    #[command(flatten)]
     backups: ChainArgs,
     /// TOML file of `run`, for the place of the backups
     #[arg(long, value_name = "FILE")]
@@ -69,6 +71,8 @@ pub(crate) struct RestoreArgs {
     /// first copied to the disk of the data directory, and verified there. Without it, --until selects a backup
     #[arg(conflicts_with_all = ["cluster", "backup_to"])]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    checksum: ChecksumArgs,
     #[command(flatten)]
     backups: ChainArgs,
     #[command(flatten)]
@@ -144,12 +148,12 @@ pub(crate) fn inspect(args: InspectArgs) -> Result<(), Exit> {
 
 /// Verifies a snapshot file and prints a summary of its content.
 pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
-    let VerifyArgs { file, backups, config, output } = args;
+    let VerifyArgs { file, checksum, backups, config, output } = args;
     let Some(file) = file else { return from_backups::verify(backups, config, output) };
     let source = Source::open(&file, &std::env::temp_dir())?;
     let name = source.name.clone();
     if source.is_etcd {
-        let snapshot = Snapshot::open(source.into_file()?).map_err(|error| failed(&name, error))?;
+        let snapshot = Snapshot::open(source.into_file()?, checksum).map_err(|error| failed(&name, error))?;
         return report::etcd_snapshot(&name, &snapshot, output);
     }
     let summary = run(async |_| verified(&name, source.into_reader()).await)?;
@@ -158,7 +162,7 @@ pub(crate) fn verify(args: VerifyArgs) -> Result<(), Exit> {
 
 /// Creates the data folder of the first member of a new cluster from a snapshot.
 pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
-    let RestoreArgs { file, backups, new, output } = args;
+    let RestoreArgs { file, checksum, backups, new, output } = args;
     let Some(file) = file else { return from_backups::restore(backups, &new, output) };
     let FounderConfig { founder, members, others, data, key_file, .. } = guard::load(&new, None)?;
     // Only root may be able to read the file.
@@ -178,7 +182,7 @@ pub(crate) fn restore(args: RestoreArgs) -> Result<(), Exit> {
         // Verify first: a damaged snapshot must not leave a storage behind.
         let copy = file.try_clone().map_err(|error| failed(&name, error))?;
         let from_etcd = if is_etcd {
-            let snapshot = Snapshot::open(copy).map_err(|error| failed(&name, error))?;
+            let snapshot = Snapshot::open(copy, checksum).map_err(|error| failed(&name, error))?;
             notes = report::import_notes(&snapshot, key_file.is_some());
             Some(snapshot)
         } else {

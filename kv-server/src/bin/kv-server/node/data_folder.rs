@@ -76,8 +76,8 @@ fn text(data: &Path, node_flags: &str, refusal: &Refusal) -> String {
         // A database that cannot be imported must fail before anything has moved.
         Refusal::NeedsImport => format!(
             "a snapshot of etcd was restored into member/, and must be imported. That gives up the node's later writes. Run this, \
-             and on each other member the line that it prints:\n  kv-server verify {} && {move_out} && {set_aside} && kv-server \
-             restore {} --data {folder} {node_flags}\n{keep}",
+             and on each other member the line that it prints:\n  kv-server verify {} --skip-hash-check && {move_out} && \
+             {set_aside} && kv-server restore {} --skip-hash-check --data {folder} {node_flags}\n{keep}",
             quoted(&data.join(DATABASE)),
             quoted(&outside.join("snap/db")),
         ),
@@ -155,7 +155,7 @@ const OCCUPIED: &str = "it is not empty, and nothing is overwritten";
 const ONLY_ETCD: &str = "it has the data of etcd. `kv-server etcd` with etcd's own flags takes that over, if --data-dir is the \
                          directory that has member/. Otherwise start etcd, and run `etcdctl snapshot save FILE`, then \
                          `kv-server restore FILE --id N --members LIST --data NEW`. If etcd no longer starts, FILE can be \
-                         member/snap/db";
+                         member/snap/db, with --skip-hash-check";
 const NO_WAY_BACK: &str = "member/ has no data of etcd, so etcd would start empty. To keep the data, start this cluster, run \
                            `etcdctl snapshot save`, and restore that file into new directories with `etcdutl snapshot restore`. \
                            If `kv-server set-aside` has moved member/ with the data, you can move it back instead";

@@ -20,6 +20,15 @@ use tokio::sync::oneshot;
 
 use super::findings::Findings;
 
+/// Flag for a file of etcd without a checksum.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct ChecksumArgs {
+    /// Accept a file of etcd that has no checksum, such as a copy of `member/snap/db`. Damaged values then go unnoticed.
+    /// A wrong checksum is still refused
+    #[arg(long, conflicts_with = "until")]
+    skip_hash_check: bool,
+}
+
 /// Snapshot of etcd that this store can hold.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
@@ -66,11 +75,15 @@ impl Snapshot {
     /// Reads a whole snapshot, and checks it against the limits of this store.
     ///
     /// # Errors
-    /// `InvalidData` if it is damaged, and `InvalidInput` with all reasons if it is sound but cannot be imported.
-    pub(crate) fn open(file: File) -> io::Result<Self> {
+    /// `InvalidData` if it is damaged or lacks a required checksum, and `InvalidInput` with all reasons if it is sound but cannot be imported.
+    pub(crate) fn open(file: File, checksum: ChecksumArgs) -> io::Result<Self> {
         let size = file.metadata()?.len();
         let reader = Reader::open(file)?;
         let lacks_checksum = !reader.has_checksum();
+        if lacks_checksum && !checksum.skip_hash_check {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, CHECKSUM_REQUIRED));
+        }
+
         let mut snapshot = Self { size, ..Self::of_folder(reader, Progress::default())? };
         if lacks_checksum {
             snapshot.notes.push(NO_CHECKSUM.to_owned());
@@ -225,6 +238,8 @@ fn key_record(key: KeyValue, leases: &BTreeSet<i64>) -> Imported {
 const RECORDS_AHEAD: usize = 4;
 /// Highest revision from which a cluster can continue. It makes the ids of leases of its revisions.
 const REVISION_MAX: u64 = 1 << 50;
+const CHECKSUM_REQUIRED: &str = "it has no checksum, so damage would go unnoticed. A file from `etcdctl snapshot save` \
+                                 has one, unless it was cut short. To accept a copy of member/snap/db, add --skip-hash-check";
 const NO_CHECKSUM: &str = "it has no checksum, like a copy of member/snap/db: only its structure was checked, \
                            and it may lack the last writes of its member";
 const NO_AUTH_SETTING: &str = "an earlier version of this store saved it without users and roles, so the restored \
@@ -241,7 +256,7 @@ mod tests {
         fill(&mut writer);
         let mut file = tempfile::tempfile().unwrap();
         writer.finish(9, &mut file).unwrap();
-        Snapshot::open(file)
+        Snapshot::open(file, ChecksumArgs { skip_hash_check: false })
     }
 
     fn user(name: &[u8], password: &str, roles: &[&str]) -> User {
