@@ -31,7 +31,7 @@ class ConfiguredCluster(Cluster):
         return int(self.status().get("backup", {}).get("rev") or 0)
 
     def wait_until_healthy(self) -> None:
-        eventually("a healthy cluster", lambda: self.kv("status", "--check", "--timeout=5s"))
+        eventually("a healthy cluster", lambda: self.kv("status", "--check", "--members", "--timeout=5s"))
 
     def etcd(self, node: int, path: str, request: dict[str, object]) -> Any:
         with urllib.request.urlopen(f"{self.url(node)}/v3/{path}", json.dumps(request).encode(), PATIENCE) as answer:

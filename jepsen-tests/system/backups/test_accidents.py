@@ -11,7 +11,7 @@ from rig import Cluster, Rig, eventually
 
 from .configured import ConfiguredCluster
 
-CHECK = ("status", "--check", "--include", "backups")
+CHECK = ("status", "--check")
 DEGRADED = 4
 
 
@@ -31,17 +31,34 @@ def wait_for_check(cluster: Cluster, code: int, says: str) -> None:
 
 
 @pytest.mark.gate
-def test_the_check_needs_backups_on_every_node_and_a_verification(rig: Rig) -> None:
+def test_the_check_fails_with_the_backups_and_the_check_of_the_members_does_not(rig: Rig) -> None:
+    volume = rig.folder / "volume"
+    volume.mkdir()
+    (rig.folder / "backups").symlink_to(volume)
     cluster = ConfiguredCluster(rig, options=place(rig)).up()
     revision = save(cluster, "k")
     wait_for_check(cluster, 0, f"verified up to revision {revision}")
     assert cluster.status()["backup"]["verified"]["rev"] == revision
 
-    cluster.kill(3)
-    cluster.options = {}
-    cluster.start(3)
+    volume.rename(rig.folder / "lost")
+    cluster.kv("put", "later", "v")
+    wait_for_check(cluster, DEGRADED, "the backups fail at")
     cluster.wait_until_healthy()
-    wait_for_check(cluster, DEGRADED, "has no backup_to")
+
+
+def test_backups_are_turned_on_one_node_at_a_time_without_a_failed_check(rig: Rig) -> None:
+    cluster = ConfiguredCluster(rig).up()
+    leader = cluster.leader()
+    cluster.kv("put", "k", "v")
+    cluster.options = place(rig)
+    for node in sorted(cluster.ids, key=lambda node: node == leader):
+        if node == leader:
+            eventually("a node misses the uploads", lambda: list((rig.folder / "backups").glob("*/notices/lacks-*")))
+        cluster.stop(node)
+        cluster.start(node)
+        cluster.wait_until_healthy()
+        assert not cluster.kv(*CHECK, code=None).says("the backups fail")
+    wait_for_check(cluster, 0, "verified up to revision")
 
 
 def test_a_damaged_piece_is_found_and_replaced(rig: Rig) -> None:

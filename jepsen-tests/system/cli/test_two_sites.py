@@ -67,11 +67,17 @@ def test_a_standby_shows_its_state(a: Cluster, b: Cluster) -> None:
     follow(a, b)
     b.kv("follow", "verify", "--output=json", says='"keys":1,"problems":0')
     b.kv("status", "--output=json", says='"follow":{"state":"following","rev":3,')
-    check = ("status", "--check", "--include=standby")
-    eventually("a healthy standby", lambda: b.kv(*check, says="the standby follows its source"))
-    a.kv(*check, code=4, says="follows no source")
+    eventually("a healthy standby", lambda: b.kv("status", "--check", says="the standby follows its source"))
+    assert not a.kv("status", "--check").says("standby")
     assert b"kv_following 1" in get(b, "/metrics")
     assert b'"standby":{"state":"following"' in get(b, "/cluster")
+
+
+def test_a_standby_without_its_source_fails_the_check_but_can_be_restarted(a: Cluster, b: Cluster) -> None:
+    follow(a, b)
+    a.kill()
+    eventually("a degraded standby", lambda: b.kv("status", "--check", code=4, says="the standby cannot follow"))
+    b.kv("status", "--check", "--members")
 
 
 @pytest.mark.gate
@@ -84,6 +90,7 @@ def test_the_sites_change_roles(a: Cluster, b: Cluster) -> None:
     switch(b)
     a.kv("status", says="fenced at revision 3")
     a.kv("status", "--check", code=4, says="serves no client")
+    a.kv("status", "--check", "--members")
     follow_back(a, b)
     a.kv("get", "greeting", says="here")
 

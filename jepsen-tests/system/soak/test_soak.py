@@ -43,7 +43,7 @@ def test_resources_level_off(rig: Rig, pace: Pace) -> None:
             eventually("the next second", lambda: time.monotonic() >= load.next_turn_at)
         load.check_all()
     if not is_fast:
-        eventually("verified backups", lambda: cluster.kv("status", "--check", "--include=backups"))
+        eventually("verified backups", lambda: cluster.kv("status", "--check", says="the backups are verified"))
 
     rate = load.written / usage.MIB / SECONDS
     print(f"\n{rate:.2f} MiB/s; node {restarted} restarts; peaks of each {SECONDS // 6} s:")

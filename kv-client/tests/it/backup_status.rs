@@ -55,8 +55,10 @@ async fn status_shows_the_backups_and_warns_if_they_fail_or_are_old() {
         let ran = real.run(&["status"]).await;
         assert!(ran.text().contains(expected), "{ran:?}");
     }
-    let checked = real.run(&["status", "--check", "--include", "backups"]).await;
+    let checked = real.run(&["status", "--check"]).await;
     assert!(checked.code == Some(4) && checked.text().contains("node 1: no space"), "{checked:?}");
+    let members = real.run(&["status", "--check", "--members"]).await;
+    assert!(!members.text().contains("backups"), "{members:?}");
     assert_eq!(
         real.run(&["status", "--output", "json"]).await.json()["backup"],
         json!({"target": "/backups", "uploading": true, "rev": 7, "age_ms": 4_000, "error": "no space", "verified": null,

@@ -1,4 +1,4 @@
-# For `helm test`: succeeds if the members can be reached by their names, and the cluster is healthy. It writes no key.
+# For `helm test`: succeeds if the members can be reached by their names, and are healthy. It writes no key.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -9,4 +9,4 @@ metadata:
   {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
   {{- merge (dict "annotations" $hook) $metadata | toYaml | nindent 2 }}
 spec:
-  {{- include "kv.clientPod" (list . "test" (list "status" "--check") 15) | nindent 2 }}
+  {{- include "kv.clientPod" (list . "test" (list "status" "--check" "--members") 15) | nindent 2 }}

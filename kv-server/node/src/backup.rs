@@ -114,6 +114,7 @@ impl Backups {
     pub fn status(&self) -> BackupStatus {
         let mut status = self.progress.status();
         status.target = self.archive.to_string();
+        status.interval_ms = self.schedule.changes.as_millis() as u64;
         status
     }
 

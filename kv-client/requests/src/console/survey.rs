@@ -69,6 +69,31 @@ impl<'a> Survey<'a> {
 
     /// Judges a cluster whose leader has a quorum. Members that were added as learners do not count.
     pub fn judge(&self, leader: &Status, roster: &Roster, learners: &[Learner], names: Names<'_>) -> Verdict {
+        let mut verdict = self.judge_members(leader, roster, learners, names);
+        let conditions = [
+            (
+                counter(leader, "fenced").is_some(),
+                "the cluster is fenced for a switch to its standby, and serves no client",
+            ),
+            (counter(leader, "alarms").is_some(), "an alarm stops writes: see `etcdctl alarm list`"),
+            (self.index_percent() > 100, "a full index refuses new keys: see `kv-client du`"),
+        ];
+        for (holds, problem) in conditions {
+            if holds {
+                verdict.add(Err(problem.to_owned()));
+            }
+        }
+        verdict
+    }
+
+    /// As [`Survey::judge`], but only the members count, and not whether the cluster accepts the requests of clients.
+    pub fn judge_members(
+        &self,
+        leader: &Status,
+        roster: &Roster,
+        learners: &[Learner],
+        names: Names<'_>,
+    ) -> Verdict {
         let voters: Vec<&Member> = leader.members.iter().filter(|member| member.voter).collect();
         let mut problems = Vec::new();
         for voter in &voters {
@@ -89,16 +114,6 @@ impl<'a> Survey<'a> {
             problems.extend(self.unfinished_restore());
         }
         problems.extend(roster.members.iter().filter_map(|member| missing_vote(member, names)));
-        if counter(leader, "fenced").is_some() {
-            problems
-                .push("the cluster is fenced for a switch to its standby, and serves no client".to_owned());
-        }
-        if counter(leader, "alarms").is_some() {
-            problems.push("an alarm stops writes: see `etcdctl alarm list`".to_owned());
-        }
-        if self.index_percent() > 100 {
-            problems.push("a full index refuses new keys: see `kv-client du`".to_owned());
-        }
         problems.extend(self.disagreement(names));
 
         if let Some(histories) = self.histories() {

@@ -25,6 +25,7 @@ use serde::Serialize;
 
 use self::attendance::{Attendance, Presence};
 use self::backup::{BackupObject, Backups};
+use self::check::Scope;
 use self::level::FormatLevel;
 use super::fault::active::{self, ActiveFault};
 use super::member::list::ListedObject;
@@ -40,19 +41,21 @@ use crate::cli::{Exit, Format};
 /// Asks the endpoints and the members that they name, each node for itself.
 #[derive(Debug, Args)]
 pub(crate) struct Status {
-    /// Print one line, and exit with 0 if the cluster is healthy, 4 if it is degraded, and 5 without a quorum
+    /// Print one line, and exit with 0 if the cluster is healthy, 4 if it is degraded, and 5 without a quorum. Backups and
+    /// a standby count too, if they are set up
     #[arg(long)]
     check: bool,
-    /// With --check: also count as degraded unless these work, separated by commas
-    #[arg(long, value_name = "PARTS", value_delimiter = ',', requires = "check")]
-    include: Vec<check::Part>,
+    /// With --check: judge only the members, as a script that restarts them one after another needs
+    #[arg(long, requires = "check")]
+    members: bool,
 }
 
 impl Status {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let timeout = context.client_with_default(TIMEOUT_DEFAULT).timeout();
         if self.check {
-            return check::run(context, &self.include, timeout).await;
+            let scope = if self.members { Scope::Members } else { Scope::All };
+            return check::run(context, scope, timeout).await;
         }
         let asked = nodes::find(context, timeout).await;
         if asked.iter().all(|node| node.answer.is_err()) {
@@ -70,6 +73,7 @@ impl Status {
             active::ask(context, &asked, timeout),
         )
         .await;
+        let standby = standby.ok().flatten();
         let quotas = quotas.unwrap_or_default();
         let printed = match context.format {
             Format::Json => {

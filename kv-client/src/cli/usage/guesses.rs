@@ -155,6 +155,7 @@ pub(super) const OPTIONS: &[Guess] = &[
         "file f from-file input i stdin interactive",
         "name the file without an option; `-` reads stdin",
     ),
+    guess(&["status"], "include", "`status --check` includes the backups and a standby by itself"),
     guess(&["put"], "key value data d", "the form is `kv-client put KEY VALUE`"),
     guess(&["get", "delete", "history"], "key", "name the key without an option"),
     guess(&["put"], "ex px expire expires", "`kv-client put KEY VALUE --ttl 30s` sets a key that expires"),

@@ -107,6 +107,8 @@ impl<'a> Verifier<'a> {
                 Finding::FirstUpload => self.progress.set_nothing_to_verify(),
                 // No upload may be due yet, and an election is no fault of the backups.
                 Finding::Problem(_) if self.expected.is_none() || !node.hears_leader() => {}
+                // The setting reaches the nodes one after another, and this finding would count against the next leader.
+                Finding::Problem(_) if self.leader_lacks_target().await => self.progress.set_verifying(true),
                 Finding::Problem(reason) => self.progress.set_unverified(reason),
             }
         }
@@ -180,6 +182,16 @@ impl<'a> Verifier<'a> {
             leader.backup_status().timeout(ANSWER_TIME_MAX).await.ok()??
         };
         status.is_uploading.then_some(status)
+    }
+
+    /// Returns whether another node leads, and says that it has no `backup_to`.
+    async fn leader_lacks_target(&self) -> bool {
+        let node = &self.inspector.node;
+        let Some(address) = node.leader_address().filter(|_| node.status().role != Role::Leader) else {
+            return false;
+        };
+        let leader = KvPastClient::new(self.peer.remote(address));
+        matches!(leader.backup_status().timeout(ANSWER_TIME_MAX).await, Ok(None))
     }
 
     /// Leaves a notice about a revision that is missing, and withdraws those that no longer hold.

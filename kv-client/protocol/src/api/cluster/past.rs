@@ -104,4 +104,8 @@ pub struct BackupStatus {
     #[doc(hidden)]
     #[serde(default)]
     pub verified_age_ms: Option<u64>,
+    /// Milliseconds between two uploads of the changes; 0 if the node does not report it.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub interval_ms: u64,
 }

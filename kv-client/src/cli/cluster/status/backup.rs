@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, KvPastClient, Roster, Status};
 use kv_client::terminal;
+use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -42,7 +43,12 @@ impl Backups {
                 nodes::address(&context.client, &context.runtime, &node.name, deadline).await.ok()?;
             let status =
                 KvPastClient::new(context.remote(address)).backup_status().deadline(deadline).once().await;
-            Some((id, status.ok()?))
+            match status {
+                Ok(status) => Some((id, status)),
+                // Earlier versions make no backups.
+                Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Some((id, None)),
+                Err(_) => None,
+            }
         });
         Self { leader, nodes: join_all(answers).await.into_iter().flatten().collect() }
     }
@@ -79,46 +85,52 @@ impl Backups {
             age_ms: status.age_ms,
             error: status.error.as_deref(),
             verified: self.verified(),
-            problems: self.check(roster).err().unwrap_or_default(),
+            problems: self.problems(status, roster),
         })
     }
 
-    /// Returns a phrase if the backups are current and verified, and otherwise all that is wrong with them.
-    pub(super) fn check(&self, roster: &Roster) -> Result<String, Vec<String>> {
-        if self.configured().next().is_none() {
-            return Err(vec!["no node makes backups: set backup_to".to_owned()]);
+    /// Returns a phrase about the backups, or all that is wrong with them. Returns `None` if no node makes any.
+    pub(super) fn check(&self, roster: &Roster) -> Option<Result<String, String>> {
+        let Some((leader, uploads)) = self.nodes.iter().find(|(id, _)| Some(*id) == self.leader) else {
+            return Some(Err("the leader does not report its backups".to_owned()));
+        };
+        // The setting reaches the nodes one after another, so those without it are no failure.
+        let Some(uploads) = uploads else {
+            return self.configured().next().map(|_| Ok(self.unset(*leader, roster)));
+        };
+
+        let problems = self.problems(uploads, roster);
+        if !problems.is_empty() {
+            return Some(Err(problems.join("; ")));
         }
+        Some(Ok(match (uploads.revision, self.verified()) {
+            (None, _) => "the backups are starting".to_owned(),
+            (Some(revision), None) => format!("the backups have revision {revision}"),
+            (Some(_), Some(verified)) => format!("the backups are verified up to revision {}", verified.rev),
+        }))
+    }
+
+    /// Returns all that is wrong with the backups of a leader that has reported `uploads`.
+    fn problems(&self, uploads: &BackupStatus, roster: &Roster) -> Vec<String> {
+        // Until the leader has a backup, the other nodes can only find that it is missing.
+        let is_starting = uploads.revision.is_none();
         let mut problems = Vec::new();
-        for (id, status) in &self.nodes {
-            let Some(status) = status else {
-                problems.push(self.unset(*id, roster));
-                continue;
-            };
+        for (id, status) in self.configured().filter(|(id, _)| !is_starting || Some(*id) == self.leader) {
             if let Some(error) = &status.error {
-                let name = names::node(roster, *id);
+                let name = names::node(roster, id);
                 problems.push(format!("the backups fail at {name}: {}", terminal::field(error.as_bytes())));
             }
         }
-        match self.uploads() {
-            Some(BackupStatus { revision: None, .. }) => {
-                problems.push("no backup can be restored yet".to_owned())
-            }
-            Some(status) if status.age_ms >= AGE_MS_MAX => {
-                problems.push(format!("the backups are {} old", age(status.age_ms)));
-            }
-            None if self.nodes.iter().all(|(id, _)| Some(*id) != self.leader) => {
-                problems.push("the leader does not report its backups".to_owned());
-            }
-            _ => {}
+        if is_behind(uploads) && !is_starting {
+            problems.push(format!("the backups are {} old", age(uploads.age_ms)));
         }
 
-        match self.verified().filter(|verified| verified.age_ms < VERIFIED_AGE_MS_MAX) {
-            Some(verified) if problems.is_empty() => {
-                Ok(format!("the backups are verified up to revision {}", verified.rev))
-            }
-            None if problems.is_empty() => Err(vec!["no node has verified the newest backups".to_owned()]),
-            _ => Err(problems),
+        // A node that has verified nothing yet reports the time since it began to try.
+        let unverified_ms = self.configured().filter_map(|(_, status)| status.verified_age_ms).min();
+        if let Some(ms) = unverified_ms.filter(|ms| *ms >= VERIFIED_AGE_MS_MAX && problems.is_empty()) {
+            problems.push(format!("no node has verified the backups for {}", age(ms)));
         }
+        problems
     }
 
     fn configured(&self) -> impl Iterator<Item = (u64, &BackupStatus)> {
@@ -147,6 +159,11 @@ impl Backups {
     }
 }
 
+/// Returns whether the uploads are late. With a long `backup_every`, the age also reaches the usual limit if they are not.
+fn is_behind(uploads: &BackupStatus) -> bool {
+    uploads.age_ms >= AGE_MS_MAX.max(uploads.interval_ms.saturating_mul(2))
+}
+
 fn upload_lines(status: &BackupStatus, verified: Option<Verified>, roster: &Roster) -> Vec<String> {
     let verified = match verified {
         Some(Verified { node, rev, age_ms }) => {
@@ -160,9 +177,9 @@ fn upload_lines(status: &BackupStatus, verified: Option<Verified>, roster: &Rost
         None if status.is_uploading => format!("none yet after {age}"),
         None => "the leader has not begun to upload".to_owned(),
     };
-    let is_behind = status.error.is_some() || status.age_ms >= AGE_MS_MAX;
+    let is_bad = status.error.is_some() || is_behind(status);
     let mut lines = vec![
-        format!("{}backups: {state}", if is_behind { "WARNING: " } else { "" }),
+        format!("{}backups: {state}", if is_bad { "WARNING: " } else { "" }),
         format!("  in {}", terminal::field(status.target.as_bytes())),
     ];
     if let Some(error) = &status.error {
@@ -196,7 +213,7 @@ pub(super) struct BackupObject<'a> {
     age_ms: u64,
     error: Option<&'a str>,
     verified: Option<Verified>,
-    /// Reasons for which `--check --include backups` fails.
+    /// Reasons for which they fail `--check`.
     problems: Vec<String>,
 }
 
@@ -217,15 +234,13 @@ mod tests {
         Backups { leader: Some(1), nodes: (1..).zip(nodes).collect() }
     }
 
+    fn checked(change: fn(&mut Option<BackupStatus>, &mut Option<BackupStatus>)) -> Result<String, String> {
+        backups(change).check(&Roster::default()).unwrap()
+    }
+
     #[test]
-    fn backups_pass_only_if_all_nodes_have_them_and_one_has_verified_them() {
-        assert_eq!(
-            backups(|_, _| {}).check(&Roster::default()).unwrap(),
-            "the backups are verified up to revision 8"
-        );
-        let problem = |change| backups(change).check(&Roster::default()).unwrap_err().concat();
-        assert!(problem(|leader, _| *leader = None).contains("the leader, node 1, has no backup_to"));
-        assert!(problem(|_, follower| *follower = None).contains("node 2 has no backup_to"));
+    fn backups_fail_with_an_error_or_if_they_are_old_or_unverified() {
+        let problem = |change| checked(change).unwrap_err();
         assert!(problem(|leader, _| leader.as_mut().unwrap().age_ms = AGE_MS_MAX).contains("5 min old"));
         assert!(
             problem(|_, it| it.as_mut().unwrap().error = Some("x is damaged".into()))
@@ -234,5 +249,43 @@ mod tests {
         assert!(
             problem(|_, it| it.as_mut().unwrap().verified_age_ms = Some(u64::MAX)).contains("has verified")
         );
+        let first_upload_fails = problem(|leader, follower| {
+            leader.as_mut().unwrap().revision = None;
+            leader.as_mut().unwrap().error = Some("no space".into());
+            *follower = None;
+        });
+        assert!(first_upload_fails.contains("no space"));
+
+        let silent = Backups { leader: Some(1), nodes: vec![(2, None)] };
+        assert!(silent.check(&Roster::default()).unwrap().is_err());
+    }
+
+    #[test]
+    fn backups_that_start_or_are_set_on_some_nodes_are_no_failure() {
+        assert_eq!(checked(|_, _| {}).unwrap(), "the backups are verified up to revision 8");
+        assert_eq!(checked(|_, follower| *follower = None).unwrap(), "the backups have revision 9");
+        let without_leader = checked(|leader, follower| {
+            *leader = None;
+            follower.as_mut().unwrap().error = Some("the leader reports no uploads".into());
+        });
+        assert!(without_leader.unwrap().contains("the leader, node 1, has no backup_to"));
+        let starting = checked(|leader, follower| {
+            leader.as_mut().unwrap().revision = None;
+            leader.as_mut().unwrap().age_ms = AGE_MS_MAX;
+            follower.as_mut().unwrap().error = Some("the leader's uploads are late".into());
+        });
+        assert_eq!(starting.unwrap(), "the backups are starting");
+
+        let none = Backups { leader: Some(1), nodes: vec![(1, None), (2, None)] };
+        assert_eq!(none.check(&Roster::default()), None);
+    }
+
+    #[test]
+    fn backups_with_a_long_interval_are_not_old_just_before_their_next_upload() {
+        let due = checked(|leader, _| {
+            leader.as_mut().unwrap().interval_ms = AGE_MS_MAX;
+            leader.as_mut().unwrap().age_ms = AGE_MS_MAX + 1_000;
+        });
+        assert!(due.is_ok(), "{due:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use clap::ValueEnum;
+use futures_util::future::join;
 use kv_client::api::{KvQuorumClient, Role, Roster, Status};
 use kv_client::survey::{Description, Health, Verdict, disk_problem, has_quorum};
 
@@ -15,17 +15,17 @@ use crate::cli::common::{learners, names};
 use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
 
-/// Part of a cluster that is checked only on request, because the cluster serves without it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Part {
-    /// All nodes have backup_to, and the backups are current and verified
-    Backups,
-    /// This cluster follows its source, and is at most a minute behind
-    Standby,
+/// Subject of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The members, and all that the cluster is set up to do.
+    All,
+    /// Only that which decides whether the next member may be restarted. A restart may be the cure for the rest.
+    Members,
 }
 
 /// Checks the cluster, and prints one line.
-pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) -> Exit {
+pub(super) async fn run(context: &Context, scope: Scope, timeout: Duration) -> Exit {
     let asked = nodes::find(context, timeout).await;
     let is_any_silent = leader(&asked).is_some_and(|leader| {
         let mut voters = leader.members.iter().filter(|member| member.voter);
@@ -33,7 +33,7 @@ pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) ->
             answered(&asked).all(|status| (status.id, status.incarnation) != (voter.id, voter.incarnation))
         })
     });
-    let mut verdict = check(context, asked, parts, timeout).await;
+    let mut verdict = check(context, asked, scope, timeout).await;
     let is_doubtful = match verdict.health {
         // The voter may have died so recently that the leader has not missed it yet.
         Health::Healthy => is_any_silent,
@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) ->
     };
     if is_doubtful {
         context.runtime.sleep(ELECTION_TIME).await;
-        verdict = check(context, nodes::find(context, timeout).await, parts, timeout).await;
+        verdict = check(context, nodes::find(context, timeout).await, scope, timeout).await;
     }
     let (word, exit) = match verdict.health {
         Health::Healthy => ("healthy", Exit::Done),
@@ -62,7 +62,7 @@ pub(super) async fn run(context: &Context, parts: &[Part], timeout: Duration) ->
 async fn check(
     context: &Context,
     asked: Vec<NodeAnswer<Status>>,
-    parts: &[Part],
+    scope: Scope,
     timeout: Duration,
 ) -> Verdict {
     if answered(&asked).next().is_none() {
@@ -73,16 +73,20 @@ async fn check(
         let learners = learners::learners(context, address, timeout).await.unwrap_or_default();
         let listed = roster::ask_complete(context, &asked, timeout).await;
         let roster = listed.clone().unwrap_or_else(|| leader.roster());
-        let mut verdict = survey(&asked).judge(leader, &roster, &learners, &|id| names::node(&roster, id));
+        let name = |id| names::node(&roster, id);
+        let mut verdict = match scope {
+            Scope::All => survey(&asked).judge(leader, &roster, &learners, &name),
+            Scope::Members => survey(&asked).judge_members(leader, &roster, &learners, &name),
+        };
         if listed.is_none() {
             verdict.add(Err("the leader did not list its members".to_owned()));
         }
-        if parts.contains(&Part::Backups) {
-            let backups = Backups::ask(context, &asked, timeout).await;
-            verdict.add(backups.check(&roster).map_err(|all| all.join("; ")));
-        }
-        if parts.contains(&Part::Standby) {
-            verdict.add(standby::check(standby::ask(context, address, timeout).await.as_ref()));
+        if scope == Scope::All {
+            let (backups, relations) =
+                join(Backups::ask(context, &asked, timeout), standby::ask(context, address, timeout)).await;
+            for checked in [backups.check(&roster), standby::check(relations)].into_iter().flatten() {
+                verdict.add(checked);
+            }
         }
         return verdict;
     }
@@ -181,6 +185,20 @@ mod tests {
             joining,
             (Health::Degraded, "node 3 (10.0.0.3:7301) was added, but has no vote yet".to_owned())
         );
+    }
+
+    #[test]
+    fn a_fence_an_alarm_or_a_full_index_is_no_problem_of_the_members() {
+        for (name, value) in [("fenced", 1), ("alarms", 1), (kv_client::survey::INDEX_PERCENT, 101)] {
+            let mut nodes = [asked(1, Role::Leader, 2, &[1])];
+            nodes[0].answer.as_mut().unwrap().counters = vec![(name.to_owned(), value)];
+            let leader = leader(&nodes).unwrap();
+            let names = |id| format!("node {id}");
+
+            assert_eq!(survey(&nodes).judge(leader, &leader.roster(), &[], &names).health, Health::Degraded);
+            let members = survey(&nodes).judge_members(leader, &leader.roster(), &[], &names);
+            assert_eq!(members.health, Health::Healthy, "{}", members.reason);
+        }
     }
 
     #[test]

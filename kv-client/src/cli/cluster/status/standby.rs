@@ -2,30 +2,44 @@
 
 use std::time::Duration;
 
-use kv_client::api::{FollowPhase, FollowStatus, KvFollowClient};
+use kv_client::api::{FollowPhase, FollowStatus, Following, KvFollowClient};
 use kv_client::terminal;
+use rpc_core::rpc::{CallError, Code};
 
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes;
 
-/// Returns the relations that a node knows; `None` if there are none, or it runs an earlier version or does not answer.
-pub(super) async fn ask(context: &Context, node: Option<&str>, timeout: Duration) -> Option<FollowStatus> {
+/// A node has not answered.
+pub(super) struct Unanswered;
+
+/// Returns the relations that a node knows; `None` if there are none.
+pub(super) async fn ask(
+    context: &Context,
+    node: Option<&str>,
+    timeout: Duration,
+) -> Result<Option<FollowStatus>, Unanswered> {
     let deadline = context.runtime.now() + timeout;
-    let address = nodes::address(&context.client, &context.runtime, node?, deadline).await.ok()?;
-    let status = KvFollowClient::new(context.remote(address))
-        .follow_status(true)
-        .deadline(deadline)
-        .once()
-        .await
-        .ok()?;
-    (status.following.is_some() || status.fenced_for.is_some()).then_some(status)
+    let node = node.ok_or(Unanswered)?;
+    let address =
+        nodes::address(&context.client, &context.runtime, node, deadline).await.map_err(|_| Unanswered)?;
+    match KvFollowClient::new(context.remote(address)).follow_status(true).deadline(deadline).once().await {
+        Ok(status) => Ok((status.following.is_some() || status.fenced_for.is_some()).then_some(status)),
+        // Earlier versions cannot follow.
+        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok(None),
+        Err(_) => Err(Unanswered),
+    }
 }
 
-/// Returns a phrase if the cluster is a standby that could take over now, and otherwise the reason why not.
-pub(super) fn check(status: Option<&FollowStatus>) -> Result<String, String> {
-    let Some(following) = status.and_then(|status| status.following.as_ref()) else {
-        return Err("this cluster follows no source".to_owned());
-    };
+/// Judges the leader's answer. Returns `None` if the cluster is no standby.
+pub(super) fn check(answer: Result<Option<FollowStatus>, Unanswered>) -> Option<Result<String, String>> {
+    match answer {
+        Ok(status) => Some(check_following(&status?.following?)),
+        Err(Unanswered) => Some(Err("the leader does not report whether it follows a source".to_owned())),
+    }
+}
+
+/// Returns a phrase if the standby could take over now, and otherwise the reason why not.
+fn check_following(following: &Following) -> Result<String, String> {
     let text = |text: &str| terminal::field(text.as_bytes()).to_string();
     if let FollowPhase::Halted(reason) = &following.phase {
         return Err(format!("the standby has halted: {}", text(reason)));
