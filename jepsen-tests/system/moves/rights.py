@@ -9,7 +9,7 @@ from .connection import settled
 from .sides import Side
 from .workers import APP, password
 
-NEW_PASSWORD = "changed behind the fence"
+NEW_PASSWORD = "changed before the switch"
 READ: Fields = {"key": b"app/rights"}
 
 
@@ -31,7 +31,7 @@ def change_while_following(etcd: Side) -> None:
     settled(etcd.roots, "UserDelete", {"name": "dismissed"})
 
 
-def change_behind_the_fence(etcd: Side) -> None:
+def change_a_password(etcd: Side) -> None:
     etcd.insist("UserChangePassword", {"name": "forgetful", "password": NEW_PASSWORD})
 
 

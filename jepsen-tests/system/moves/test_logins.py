@@ -1,11 +1,13 @@
-"""Wrong secrets for etcd are explained, a follower logs in by itself once etcd begins to require that, and it reports
-changes of users behind the fence."""
+"""Wrong secrets for etcd are explained, a follower logs in by itself once etcd begins to require that, and it copies
+no change of users that anyone may have made behind the fence."""
 
 from __future__ import annotations
 
+import pytest
 from rig import Certificates, Rig, eventually
 
 from . import rights
+from .connection import insist
 from .sides import CONDITION_FAILED, DENIED, Etcd, Ours
 from .workers import password
 
@@ -38,11 +40,7 @@ def test_logins(rig: Rig) -> None:
     ours.must("check", *etcd.as_source("root"))
     rig.say("wrong secrets are explained, and a certificate for root needs no password")
 
-    assert not ours.must("switch", code=CONDITION_FAILED).json()["unchecked_users"]
-    etcd.insist("UserGrantRole", {"user": "viewer", "role": "root"})
-    eventually("the change is reported", lambda: ours.follow_status()["unchecked_users"])
-    assert ours.must("start", *guest, *etcd.login("root", password("root")), "--no-wait").json()["unchecked_users"]
-    rig.say("a change of users behind the fence is reported")
+    ours.must("switch", code=CONDITION_FAILED)
 
     # With TLS 1.3, a client learns only after the handshake that its certificate is refused.
     etcd.options["trusted-ca-file"] = certificates.certificate("server")
@@ -52,3 +50,58 @@ def test_logins(rig: Rig) -> None:
     for flags in (["--source-stopped"], ["--force", "--yes"]):
         assert ours.must("switch", *flags, code=DENIED).says("still answers")
     rig.say("an etcd that refuses the follower's certificate does not count as stopped")
+
+
+def fence_with_users(rig: Rig, size: int) -> tuple[Etcd, Ours, list[str]]:
+    """Returns an etcd with users, its follower that is ready to take over, and the arguments of `follow start`."""
+    certificates = Certificates(rig, "root", "guest")
+    etcd = Etcd(rig, size, certificates=certificates).up()
+    ours = Ours(rig, 1, certificates=certificates, key_file=rig.keygen()).up()
+    rights.set_up(etcd)
+    source = etcd.as_source("root")
+    ours.must("start", *source)
+    eventually("the users arrive", lambda: "viewer" in ours.insist("UserList", {}).users)
+
+    # A change just before the switch is an authorized one.
+    etcd.insist("UserDelete", {"name": "dismissed"})
+    assert ours.must("switch", code=CONDITION_FAILED).json()["state"] == "ready"
+    assert "dismissed" not in ours.insist("UserList", {}).users
+    return etcd, ours, source
+
+
+@pytest.mark.parametrize("fence", ["stays", "is lifted at etcd", "is aborted"])
+def test_a_change_of_users_without_a_login_halts_the_follower(rig: Rig, fence: str) -> None:
+    etcd, ours, source = fence_with_users(rig, 1)
+    if not etcd.version().startswith(("3.4.", "3.5.")):
+        pytest.skip("this etcd checks rights behind the fence")
+
+    def roles() -> list[str]:
+        return list(ours.insist("UserGet", {"name": "viewer"}).roles)
+
+    ours.processes[1].pause()
+    insist(etcd.connect("guest"), "UserGrantRole", {"user": "viewer", "role": "root"})
+    if fence == "is lifted at etcd":
+        etcd.insist("Alarm", {"memberID": etcd.alarms()[0].memberID, "alarm": "CORRUPT", "action": "DEACTIVATE"})
+    ours.processes[1].resume()
+    if fence == "is aborted":
+        ours.follow("switch", "--abort")
+
+    eventually("a halt", lambda: ours.follow_status()["state"] == "halted")
+    eventually("the fence is lifted", lambda: not ours.follow_status()["source"]["fenced"])
+    assert "while etcd was fenced" in ours.follow_status()["source"]["halted"]
+    assert roles() == ["reader"] and not etcd.alarms()
+    ours.must("switch", code=DENIED)
+
+    # The operator accepts the change.
+    ours.must("start", *source)
+    eventually("the change arrives", lambda: "root" in roles())
+    assert ours.must("switch", code=CONDITION_FAILED).json()["state"] == "ready"
+
+
+def test_another_member_of_etcd_is_no_change_of_users(rig: Rig) -> None:
+    """Each member of etcd 3.4 has its own hashes of the passwords."""
+    etcd, ours, _ = fence_with_users(rig, 3)
+    etcd.kill(1)
+    etcd.leader()
+    assert not ours.must("switch", "--abort").json()["source"]["fenced"]
+    assert ours.follow_status()["state"] == "following"

@@ -55,7 +55,7 @@ class Move:
         self.traffic = Traffic(etcd, ours)
 
     def run(self) -> None:
-        for step in (self.copy, self.following, self.compaction, self.switch, self.abort, self.ready):
+        for step in (self.copy, self.following, self.compaction, self.last_users, self.switch, self.abort, self.ready):
             try:
                 step()
             except AssertionError:
@@ -124,6 +124,11 @@ class Move:
         self.traffic.wait_for_handovers()
         self.rig.say("compaction: the follower has copied again")
 
+    def last_users(self) -> None:
+        # A change of users behind the fence would halt the follower. It has to fetch these before it raises the fence.
+        self.traffic.registrar.stop()
+        rights.change_a_password(self.etcd)
+
     def switch(self) -> None:
         def abort() -> None:
             self.retype("switch", "--abort")
@@ -161,13 +166,8 @@ class Move:
         self.rig.say("ready: both leaders killed; the revision stands still")
 
     def stop_etcd(self) -> None:
-        # Users are the one thing that a fenced etcd still changes. The follower needs a moment for them.
-        self.traffic.registrar.stop()
-        rights.change_behind_the_fence(self.etcd)
         login: Fields = {"name": "forgetful", "password": rights.NEW_PASSWORD}
         self.token_of_etcd = self.etcd.insist("Authenticate", login).token
-        self.etcd.insist("UserAdd", {"name": "last", "password": password("last")})
-        self.traffic.wait("the last user arrives", lambda: "last" in self.ours.insist("UserList", {}).users)
         self.last_revision = self.etcd.revision()
 
         *stopped, last = random.sample(self.etcd.ids, len(self.etcd.ids))
@@ -186,9 +186,7 @@ class Move:
         command.kill()
         self.ours.kill(leader)
         self.ours.start()
-        ended = self.ours.must("switch", "--source-stopped")
-        assert ended.says("may have changed behind the fence"), ended
-        status = ended.json()
+        status = self.ours.must("switch", "--source-stopped").json()
         assert status["state"] == "independent", status
         assert status["switched"] == {"rev": self.last_revision, "forced": False}, status
 

@@ -101,6 +101,21 @@ impl<F: Read + Seek> Reader<F> {
         Ok(has_item)
     }
 
+    /// Returns the number that rises with each change of users and roles, or 0 if the file has none.
+    ///
+    /// # Errors
+    /// As [`Reader::has_auth`].
+    pub fn auth_revision(&mut self) -> io::Result<u64> {
+        let mut revision = 0;
+        self.database.each(AUTH, &mut |key, value| {
+            if let (AUTH_REVISION, Ok(number)) = (key, value.try_into()) {
+                revision = u64::from_be_bytes(number);
+            }
+            Ok(())
+        })?;
+        Ok(revision)
+    }
+
     /// Calls `each` for all users, in the order of their names.
     ///
     /// # Errors

@@ -145,6 +145,10 @@ pub enum Access {
         roles: Vec<Role>,
         /// All users.
         users: Vec<User>,
+        /// Their [`Source::access_version`], which even a snapshot of etcd 3.4 has; `None` if no snapshot was needed.
+        version: Option<u64>,
+        /// While it is fenced, this version of etcd lets anyone change them.
+        is_open_when_fenced: bool,
     },
     /// Keys and values of the rows of a cluster of this store.
     Rows(Vec<(Bytes, Bytes)>),

@@ -5,7 +5,7 @@ use std::io;
 
 use super::key_set::{KeyRange, KeySet};
 use super::request::{Op, Sender, Txn};
-use crate::{AUTH, AUTH_REVISION, Permission, Reader};
+use crate::{Permission, Reader};
 
 /// Users and roles of a database.
 pub(super) struct Rights {
@@ -45,12 +45,7 @@ impl Rights {
             rights.roles.insert(role.name, role.permissions);
             Ok(())
         })?;
-        reader.database.each(AUTH, &mut |key, value| {
-            if let (AUTH_REVISION, Ok(number)) = (key, value.try_into()) {
-                rights.revision = u64::from_be_bytes(number);
-            }
-            Ok(())
-        })?;
+        rights.revision = reader.auth_revision()?;
         Ok(rights)
     }
 

@@ -9,8 +9,10 @@ use tokio::sync::oneshot;
 
 use super::Etcd;
 use super::channel::{Channel, LARGE_TIMEOUT, check_header};
-use super::connection::{Failure, UNIMPLEMENTED};
-use crate::etcd::message::{AuthStatusResponse, Empty, RolesResponse, SnapshotResponse, UsersResponse};
+use super::connection::{Failure, STATUS, UNIMPLEMENTED};
+use crate::etcd::message::{
+    AuthStatusResponse, Empty, RolesResponse, SnapshotResponse, StatusResponse, UsersResponse,
+};
 
 /// Returns a number that changes with users, roles and the setting of authentication. etcd 3.4 has none.
 pub(super) async fn version(etcd: &Etcd, channel: &Channel) -> Result<Option<u64>, SourceError> {
@@ -19,7 +21,21 @@ pub(super) async fn version(etcd: &Etcd, channel: &Channel) -> Result<Option<u64
         answer => answer?,
     };
     check_header(etcd.pair, status.header)?;
-    Ok(Some(status.auth_revision.wrapping_mul(2) | u64::from(status.enabled)))
+    Ok(Some(version_of(status.auth_revision, status.enabled)))
+}
+
+fn version_of(auth_revision: u64, is_on: bool) -> u64 {
+    auth_revision.wrapping_mul(2) | u64::from(is_on)
+}
+
+/// Returns whether a release of etcd checks no rights during an alarm. Before 3.6, the code that refuses writes takes the
+/// place of the code that checks them.
+fn is_open_when_fenced(release: &str) -> bool {
+    let mut numbers = release.split('.').map(str::parse::<u32>);
+    match (numbers.next(), numbers.next()) {
+        (Some(Ok(major)), Some(Ok(minor))) => (major, minor) < (3, 6),
+        _ => true,
+    }
 }
 
 /// Reads users and roles.
@@ -28,8 +44,16 @@ pub(super) async fn read(etcd: &Etcd, channel: &Channel) -> Result<Access, Sourc
     let users: UsersResponse = channel.call("etcdserverpb.Auth/UserList", &Empty {}).await?;
     let roles: RolesResponse = channel.call("etcdserverpb.Auth/RoleList", &Empty {}).await?;
     check_header(etcd.pair, users.header)?;
+    let status: StatusResponse = channel.call(STATUS, &Empty {}).await?;
+    let is_open_when_fenced = is_open_when_fenced(&status.version);
     if users.users.is_empty() && roles.roles.is_empty() {
-        return Ok(Access::Etcd { is_on: false, roles: Vec::new(), users: Vec::new() });
+        return Ok(Access::Etcd {
+            is_on: false,
+            roles: Vec::new(),
+            users: Vec::new(),
+            version: None,
+            is_open_when_fenced,
+        });
     }
 
     let failed = |error: io::Error| {
@@ -45,11 +69,12 @@ pub(super) async fn read(etcd: &Etcd, channel: &Channel) -> Result<Access, Sourc
     }
     // Its checksum covers the whole file.
     let (sender, found) = oneshot::channel();
-    etcd.runtime.spawn_thread("etcd users", async move { drop(sender.send(access_in(file))) });
+    etcd.runtime
+        .spawn_thread("etcd users", async move { drop(sender.send(access_in(file, is_open_when_fenced))) });
     found.await.map_err(io::Error::other).flatten().map_err(failed)
 }
 
-fn access_in(file: File) -> io::Result<Access> {
+fn access_in(file: File, is_open_when_fenced: bool) -> io::Result<Access> {
     let mut reader = Reader::open(file)?;
     let mut roles = Vec::new();
     reader.roles(&mut |role| {
@@ -61,5 +86,18 @@ fn access_in(file: File) -> io::Result<Access> {
         users.push(user);
         Ok(())
     })?;
-    Ok(Access::Etcd { is_on: reader.has_auth()?, roles, users })
+    let is_on = reader.has_auth()?;
+    let version = Some(version_of(reader.auth_revision()?, is_on));
+    Ok(Access::Etcd { is_on, roles, users, version, is_open_when_fenced })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_etcd_3_6_and_later_is_trusted_behind_the_fence() {
+        assert!(["3.4.16", "3.5.21", "", "main"].into_iter().all(is_open_when_fenced));
+        assert!(!["3.6.0-rc.1", "3.7.5", "3.10.0", "4.0.0"].into_iter().any(is_open_when_fenced));
+    }
 }

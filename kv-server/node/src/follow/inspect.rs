@@ -60,7 +60,7 @@ pub(super) fn require_other(follow: &Follow, head: &Head) -> Result<(), KvError>
 
 /// Checks all that is not a key.
 async fn begin_check(source: &dyn Source, findings: &mut Vec<Finding>) -> Result<NextPage, SourceError> {
-    if let Access::Etcd { is_on, roles, users } = source.access().await? {
+    if let Access::Etcd { is_on, roles, users, .. } = source.access().await? {
         let mut left_out =
             |problem: &'static str, name: &[u8]| findings.push(finding(name, problem.to_owned(), true));
         EtcdUsers::of(is_on, roles, users, &mut left_out)

@@ -5,5 +5,5 @@ pub(super) mod copy;
 pub(super) mod old_site;
 pub(super) mod stream;
 pub(super) mod switch;
-mod upkeep;
+pub(super) mod upkeep;
 pub(super) mod work;

@@ -17,6 +17,7 @@ use super::leader::copy::copy;
 use super::leader::old_site;
 use super::leader::stream::stream;
 use super::leader::switch::beside_stream;
+use super::leader::upkeep::copy_access;
 use super::leader::work::{Stop, Work};
 use super::standby::Follow;
 use crate::machine::follow::{self, Fence, Step};
@@ -142,6 +143,7 @@ async fn lead(follow: &Follow) -> Infallible {
         let error = match attempt(follow).await {
             Stop::Superseded | Stop::Replanned => None,
             Stop::CopyAgain(reason) => Some(reason.to_owned()),
+            Stop::UncheckedAccess => Some(UNCHECKED_ACCESS.to_owned()),
             Stop::Own(error) => Some(format!("this cluster cannot commit: {error}")),
             Stop::Source(error) => Some(error.to_string()),
             Stop::Misfit(reason)
@@ -211,6 +213,11 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
     let is_halted = matches!(follower.phase, FollowPhase::Halted(_));
     if follower.fence == Fence::MaybeRaised && (is_halted || follower.phase == FollowPhase::Following) {
         work.source.set_fence(false, work.epoch).await?;
+        // After the next step, a change of users from behind the fence would pass for an authorized one.
+        if !is_halted && follower.has_tried_fence && work.follow.source_kind() == Some(SourceKind::Etcd) {
+            work.head().await?;
+            copy_access(work).await?;
+        }
         work.step(Step::Unfenced).await?;
     }
     if is_halted {
@@ -263,6 +270,7 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
             is_diverged: false,
         },
         Stop::NoMemory(reason) | Stop::Inconsistent(reason) => Step::Halt { reason, is_diverged: false },
+        Stop::UncheckedAccess => Step::Halt { reason: UNCHECKED_ACCESS.to_owned(), is_diverged: false },
         Stop::Diverged(reason) => Step::Halt { reason, is_diverged: true },
         Stop::Superseded | Stop::Replanned | Stop::Own(_) | Stop::Source(_) => return stop,
     };
@@ -290,6 +298,8 @@ async fn is_compacted_at_next(work: &Work<'_>) -> bool {
     work.source.first_kept(own).await == Ok(own + 1)
 }
 
+const UNCHECKED_ACCESS: &str = "users or roles have changed while etcd was fenced, when etcd 3.4 and 3.5 let anyone change \
+                                them. This cluster keeps the earlier ones. Compare both, and undo at etcd what you do not want";
 /// Time between two looks at the role and the orders.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Time between two questions for the source's revision.

@@ -178,7 +178,7 @@ pub struct FollowStatus {
     pub fenced_for: Option<u128>,
     /// Set once the cluster has switched over, until it follows again.
     pub switched: Option<Switched>,
-    /// It has copied changes of users that may have been made behind the fence of etcd, which checks no rights for them.
+    /// An earlier release has copied changes of users from behind the fence of etcd, which checks no rights for them.
     pub has_unchecked_access: bool,
 }
 

@@ -25,12 +25,6 @@ pub(super) fn print(context: &Context, status: &FollowStatus) -> Result<(), Exit
             print_line(&text)?;
         }
     }
-    if status.has_unchecked_access {
-        note(
-            "WARNING: users or roles may have changed behind the fence, where etcd lets anyone change them. This cluster \
-             has the changes: review them with `user list` and `role list`",
-        );
-    }
     let is_halted = status.following.as_ref().is_some_and(|it| matches!(it.phase, FollowPhase::Halted(_)));
     if is_halted { Err(Exit::ConditionFailed) } else { Ok(()) }
 }

@@ -57,7 +57,7 @@ impl Upkeep<'_> {
             copy_leases(work, self.asked).await?;
             self.asked = Asked::New;
         }
-        // A fenced etcd still takes changes of users, so this goes on until it is stopped.
+        // A fenced etcd still takes changes of users, so they are compared until it is stopped.
         let now = work.follow.runtime.now();
         if now >= self.access_due {
             let has_version = copy_access(work).await?;
@@ -89,9 +89,8 @@ async fn raise_fence(work: &Work<'_>) -> Result<(), Stop> {
         if let Some(reason) = work.source.disagreement(Depth::Keys).await? {
             return Err(Stop::Inconsistent(reason));
         }
-        if work.source.access_version().await?.is_some() {
-            copy_access(work).await?;
-        }
+        // Changes of users that are only found behind the fence may halt the switch.
+        copy_access(work).await?;
     }
     copy_members(work).await?;
 

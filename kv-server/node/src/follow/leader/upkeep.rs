@@ -61,27 +61,38 @@ async fn own_leases(work: &Work<'_>) -> io::Result<BTreeMap<u64, SourceLease>> {
 }
 
 /// Makes the users and roles of this cluster those of the source, unless they have its version. Returns whether the source
-/// has such a version.
-pub(super) async fn copy_access(work: &Work<'_>) -> Result<bool, Stop> {
+/// tells that version without a snapshot.
+///
+/// # Errors
+/// [`Stop::UncheckedAccess`] if anyone may have made the changes. None of them is copied then.
+pub(crate) async fn copy_access(work: &Work<'_>) -> Result<bool, Stop> {
     // Read first: a change in between then only causes another copy.
-    let version = work.source.access_version().await?;
+    let mut version = work.source.access_version().await?;
+    let tells_version = version.is_some();
     let known_version = work.follower()?.access_version;
-    if version.is_some() && version == known_version {
+    if tells_version && version == known_version {
         return Ok(true);
     }
     let access = work.source.access().await?;
     let own = work.follow.node.look(|rows, _| AccessRows::read(rows))?;
     let wanted = match access {
         Access::Rows(rows) => AccessRows::from_list(rows),
-        Access::Etcd { is_on, roles, users } => {
+        Access::Etcd { is_on, roles, users, version: of_snapshot, is_open_when_fenced } => {
+            // Each member of etcd 3.4 hashes a password with its own salt, so only the version shows that nothing has changed.
+            version = version.or(of_snapshot);
+            if version.is_some() && version == known_version {
+                return Ok(tells_version);
+            }
+
             // `follow check` lists what is left out.
             let users = EtcdUsers::of(is_on, roles, users, &mut |_, _| {});
             let users = users.map_err(|error| {
                 SourceError::Refused(format!("the source's users cannot be copied: {error}"))
             })?;
             let wanted = own.after_import(users.into_commands(&work.follow.runtime))?;
-            if wanted != own {
-                note_if_unchecked(work).await?;
+            let has_rights = work.follow.node.look(|rows, _| auth::is_on(rows));
+            if wanted != own && has_rights && is_open_when_fenced && may_have_been_fenced(work).await? {
+                return Err(Stop::UncheckedAccess);
             }
             wanted
         }
@@ -101,20 +112,14 @@ pub(super) async fn copy_access(work: &Work<'_>) -> Result<bool, Stop> {
     if !changes.is_empty() || version != known_version {
         work.step(Step::Access { changes, version }).await?;
     }
-    Ok(version.is_some())
+    Ok(tells_version)
 }
 
-/// Notes a change of etcd's users if it may have been made behind the fence, where etcd lets anyone make one. It is copied
-/// all the same, because it may as well be an operator's that takes a right away.
-async fn note_if_unchecked(work: &Work<'_>) -> Result<(), Stop> {
-    let has_rights = work.follow.node.look(|rows, _| auth::is_on(rows));
-    if has_rights && work.follower()?.fence == Fence::MaybeRaised && work.source.is_fenced().await? {
-        tracing::warn!(
-            "users or roles may have changed behind the fence, where etcd lets anyone change them"
-        );
-        work.step(Step::UncheckedAccess).await?;
-    }
-    Ok(())
+/// Returns whether the source has had the fence of this switch, or may have. It need not have it now: whoever can change
+/// users behind the fence can lift it too.
+async fn may_have_been_fenced(work: &Work<'_>) -> Result<bool, Stop> {
+    let follower = work.follower()?;
+    Ok(follower.fence == Fence::MaybeRaised && (follower.has_tried_fence || work.source.is_fenced().await?))
 }
 
 /// Notes the addresses of the source's members. A switch asks all of them whether they still run.

@@ -42,6 +42,8 @@ pub(crate) enum Stop {
     NoMemory(String),
     /// The members of the source disagree.
     Inconsistent(String),
+    /// Users or roles have changed behind the fence of an etcd that lets anyone change them there.
+    UncheckedAccess,
     /// The source has another history than the one that was copied.
     Diverged(String),
 }

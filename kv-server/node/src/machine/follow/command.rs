@@ -86,7 +86,7 @@ pub(crate) enum Step {
     Leases { present: Vec<SourceLease>, gone: Vec<u64> },
     /// Sets or removes rows of users and roles. They then have this version of the source, if it is known.
     Access { changes: Vec<(Bytes, Option<Bytes>)>, version: Option<u64> },
-    /// Notes that changes of users follow for which the source may have checked no rights.
+    /// Notes that changes of users follow for which the source may have checked no rights. Only earlier releases propose it.
     UncheckedAccess,
     /// Notes the addresses of the source's members.
     Members(Vec<String>),
