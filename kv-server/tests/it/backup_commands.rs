@@ -42,6 +42,8 @@ async fn a_killed_node_is_restored_from_a_folder_as_a_cluster_of_three() {
     assert_eq!(json(with_backups(kv_server(&["verify"]), folder)).await["rev"], 3);
     let too_late = with_backups(kv_server(&["backup", "verify", "--until", "4"]), folder);
     client.refused(too_late, 1, &["the last revision that can be reached is 3"]).await;
+    let after_the_end = with_backups(kv_server(&["backup", "verify", "--until", "0s ago"]), folder);
+    client.refused(after_the_end, 1, &["the backups end at", "--until latest"]).await;
 
     let members: Vec<String> =
         (0..3).map(|place| format!("{}={}", place + 1, address(port + place))).collect();

@@ -170,11 +170,11 @@ impl Verified {
         let catalogue = select(&archive, all, args.cluster.as_deref())?;
         let series = catalogue.series;
         let name = catalogue.name();
-        let end_ms = catalogue.artifacts().map(|artifact| artifact.time_ms).max().unwrap_or_default();
+        require_time(&catalogue, until)?;
         let proof = prove_and_report(&archive, catalogue, until).await.map_err(unreadable)?;
         let mut warnings: Vec<String> =
             proof.avoided.iter().map(|problem| format!("{problem}; other pieces take its place")).collect();
-        warnings.extend(doubt_about_time(until, &proof, end_ms));
+        warnings.extend(doubt_about_time(until, &proof));
         let others: Vec<&str> = names
             .iter()
             .filter(|it| it.0 == series.cluster && it.1 != name)
@@ -218,16 +218,24 @@ impl Verified {
     }
 }
 
-/// Returns a sentence if a state may be older than the requested time. The last piece was uploaded at `end_ms`.
-fn doubt_about_time(until: Until, proof: &Proof, end_ms: u64) -> Option<String> {
-    let Until::TimeMs(time_ms) = until else { return None };
-    if time_ms > end_ms {
-        return Some(format!(
-            "the backups end at {}, before the requested time. Unless the cluster was quiet since, its later \
-             writes are missing",
+/// Checks that the backups reach a requested time. After their end, an idle cluster looks like one that could not upload.
+fn require_time(catalogue: &Catalogue, until: Until) -> Result<(), Exit> {
+    if let Until::TimeMs(time_ms) = until
+        && let Some(end_ms) = catalogue.artifacts().map(|artifact| artifact.time_ms).max()
+        && time_ms > end_ms
+    {
+        return Err(Exit::Backups(format!(
+            "the backups end at {}, before the requested time, so they lack any later writes. `--until latest` takes \
+             their last state",
             rfc3339(end_ms)
-        ));
+        )));
     }
+    Ok(())
+}
+
+/// Returns a sentence if the users and leases of a state may be older than the requested time.
+fn doubt_about_time(until: Until, proof: &Proof) -> Option<String> {
+    let Until::TimeMs(time_ms) = until else { return None };
     // The next snapshot has the same revision, and no segment says what has changed before it.
     let full_ms = proof.chain.full.time_ms;
     (proof.chain.segments.is_empty() && full_ms < time_ms).then(|| {
