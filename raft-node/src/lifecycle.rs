@@ -106,7 +106,7 @@ pub(crate) struct Start {
     /// Random number that tells this start from all others.
     process: u64,
     /// The node had neither a state nor a committed entry.
-    began_empty: bool,
+    pub(crate) began_empty: bool,
     /// Last entry that the log had.
     log_end: Option<LogId>,
 }

@@ -729,7 +729,7 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Option<Applied>, ReadError> {
         match consistency {
             Consistency::Linearizable => reads::catch_up(&self.lifecycle, &self.proposals, deadline).await?,
-            Consistency::Stale => reads::await_own_writes(&self.lifecycle, &self.proposals, deadline).await?,
+            Consistency::Stale => reads::prepare_stale(&self.lifecycle, &self.proposals, deadline).await?,
         }
         if !plant::READ_TORN.is_planted() {
             return Ok(None);

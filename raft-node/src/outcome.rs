@@ -133,7 +133,7 @@ pub enum Consistency {
     /// The read reflects every write that was answered before it started.
     Linearizable,
     /// The read reflects the state that one node has applied, and returns its maximum age. It first waits for the writes
-    /// that this node has answered since it started.
+    /// that this node has answered.
     Stale,
 }
 

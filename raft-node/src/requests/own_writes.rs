@@ -3,6 +3,8 @@
 //! A follower answers a write as soon as the leader does, and applies it later. The write does not wait for that, because few
 //! are followed by a stale read. The read waits instead. A leader applies each write before it answers, so it notes nothing.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use parking_lot::Mutex;
 use rpc_core::runtime::BootTime;
 
@@ -10,9 +12,14 @@ use crate::lifecycle::Lifecycle;
 use crate::network::messages::AppliedAt;
 use crate::outcome::Age;
 
-/// Newest writes that a leader has applied for this node since it started.
+/// Writes that this node has answered.
 #[derive(Default)]
-pub(crate) struct OwnWrites(Mutex<Newest>);
+pub(crate) struct OwnWrites {
+    /// Newest of those that a leader has applied for this node since it started.
+    newest: Mutex<Newest>,
+    /// The applied state includes those from before the start.
+    has_earlier: AtomicBool,
+}
 
 #[derive(Clone, Copy, Default)]
 struct Newest {
@@ -33,25 +40,37 @@ pub(super) enum Missing {
 impl OwnWrites {
     /// Notes a write that is part of this state of the leader. Must be called before the write is answered.
     pub(crate) fn note(&self, applied_at: AppliedAt) {
-        let mut newest = self.0.lock();
+        let mut newest = self.newest.lock();
         newest.applied_at = newest.applied_at.max(Some(applied_at));
     }
 
     /// As [`OwnWrites::note`], for an answer without a place in the log, which has arrived `now`.
     pub(crate) fn note_unplaced(&self, now: BootTime) {
-        let mut newest = self.0.lock();
+        let mut newest = self.newest.lock();
         newest.unplaced_at = newest.unplaced_at.max(Some(now));
     }
 
     /// Returns the revision that a stale read will have at least.
     pub(crate) fn revision(&self, lifecycle: &Lifecycle) -> u64 {
         let applied = lifecycle.host.applied();
-        let ahead = self.0.lock().applied_at.filter(|at| applied.index() < Some(at.index));
+        let ahead = self.newest.lock().applied_at.filter(|at| applied.index() < Some(at.index));
         ahead.map_or(applied.revision, |at| at.revision)
     }
 
+    /// Returns whether the applied state may lack writes that this node answered before it started. A crash loses their places.
+    pub(super) fn may_lack_earlier(&self, lifecycle: &Lifecycle) -> bool {
+        if self.has_earlier.load(Ordering::Relaxed) {
+            return false;
+        }
+        let uptime = lifecycle.runtime.now() - lifecycle.start.at;
+        let age = lifecycle.age(lifecycle.host.applied().index());
+        let has_earlier = lifecycle.start.began_empty || matches!(age, Age::AtMost(age) if age < uptime);
+        self.has_earlier.fetch_or(has_earlier, Ordering::Relaxed);
+        !has_earlier
+    }
+
     pub(super) fn missing(&self, lifecycle: &Lifecycle) -> Missing {
-        let Newest { applied_at, unplaced_at } = *self.0.lock();
+        let Newest { applied_at, unplaced_at } = *self.newest.lock();
         let applied = lifecycle.host.applied().index();
 
         if let Some(answered) = unplaced_at {

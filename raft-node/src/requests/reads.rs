@@ -4,6 +4,7 @@
 use std::future::pending;
 use std::io;
 use std::pin::pin;
+use std::time::Duration;
 
 use rpc_core::rpc::retry::Attempts;
 use rpc_core::rpc::scope;
@@ -20,6 +21,9 @@ use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
 use crate::network::messages::ReadIndex;
 use crate::outcome::{NodeRefusal, ReadError};
 use crate::plant;
+
+/// Time after its start in which a node expects to find a leader, even if that needs an election.
+const LEADER_SEARCH_TIME: Duration = Duration::from_secs(2);
 
 /// Returns whether this node reaches a leader that a quorum follows, so that the writes waiting here can be
 /// settled.
@@ -63,7 +67,38 @@ pub(crate) async fn catch_up(
     Box::pin(await_applied(lifecycle, index, deadline)).await
 }
 
-/// Waits until the applied state includes every write that this node has answered.
+/// Waits until the applied state is fresh enough for a stale read.
+pub(crate) async fn prepare_stale(
+    lifecycle: &Lifecycle,
+    proposals: &Proposals,
+    deadline: Instant,
+) -> Result<(), ReadError> {
+    if proposals.own_writes.may_lack_earlier(lifecycle) {
+        Box::pin(catch_up_after_start(lifecycle, proposals, deadline)).await?;
+    }
+    await_own_writes(lifecycle, proposals, deadline).await
+}
+
+/// As [`catch_up`], unless the node finds no quorum. It then serves what it has, because that may be the last copy of the data.
+async fn catch_up_after_start(
+    lifecycle: &Lifecycle,
+    proposals: &Proposals,
+    deadline: Instant,
+) -> Result<(), ReadError> {
+    let search_end = lifecycle.start.at + LEADER_SEARCH_TIME;
+    if lifecycle.runtime.now() < search_end {
+        let caught_up = catch_up(lifecycle, proposals, deadline.min(search_end)).await;
+        if caught_up.is_ok() || deadline <= search_end {
+            return caught_up;
+        }
+    }
+    if lifecycle.running().is_some_and(|running| lifecycle.follows_quorum(running)) {
+        return catch_up(lifecycle, proposals, deadline).await;
+    }
+    Ok(())
+}
+
+/// Waits until the applied state includes every write that this node has answered since it started.
 pub(crate) async fn await_own_writes(
     lifecycle: &Lifecycle,
     proposals: &Proposals,

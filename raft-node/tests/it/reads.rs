@@ -120,6 +120,18 @@ fn a_node_applies_its_own_writes_before_it_stops() {
 }
 
 #[test]
+fn a_stale_read_after_a_crash_includes_the_writes_of_its_node() {
+    for is_leader in [false, true] {
+        let (mut cluster, leader) = Cluster::three(80);
+        let mut session = cluster.open(leader, 7);
+        let node = if is_leader { leader } else { cluster.other_than(leader) };
+        cluster.add(node, &mut session, 1);
+        cluster.restart(node);
+        assert_eq!(read(&cluster, node, Consistency::Stale, PATIENCE).unwrap().value, 1);
+    }
+}
+
+#[test]
 fn a_stale_read_knows_its_age() {
     let (cluster, leader) = Cluster::three(72);
     let mut session = cluster.open(leader, 7);
