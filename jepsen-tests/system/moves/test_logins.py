@@ -98,6 +98,24 @@ def test_a_change_of_users_without_a_login_halts_the_follower(rig: Rig, fence: s
     assert ours.must("switch", code=CONDITION_FAILED).json()["state"] == "ready"
 
 
+def test_a_halt_leaves_the_fence_while_the_members_of_etcd_disagree(rig: Rig) -> None:
+    etcd, ours, _ = fence_with_users(rig, 3)
+    if not etcd.version().startswith("3.5."):
+        pytest.skip("only etcd 3.5 both takes such a change and tells the revision of its users")
+
+    # After a restart, this member checks rights again, and so is the only one to refuse the change.
+    etcd.stop(3)
+    etcd.start()
+    etcd.leader()
+    insist(etcd.connect("guest")[:1], "UserGrantRole", {"user": "viewer", "role": "root"})
+    eventually("a halt", lambda: ours.follow_status()["state"] == "halted")
+    eventually("the reason", lambda: "members of etcd disagree" in (ours.follow_status()["source"]["error"] or ""))
+    assert ours.follow_status()["source"]["fenced"] and etcd.alarms()
+
+    etcd.kill(3)
+    eventually("the fence is lifted", lambda: not ours.follow_status()["source"]["fenced"])
+
+
 def test_another_member_of_etcd_is_no_change_of_users(rig: Rig) -> None:
     """Each member of etcd 3.4 has its own hashes of the passwords."""
     etcd, ours, _ = fence_with_users(rig, 3)

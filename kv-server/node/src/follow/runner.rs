@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join4, try_join};
 use kv_client_protocol::api::{FollowPhase, SourceKind, Standby};
-use kv_port::source::{Presence, SourceError};
+use kv_port::source::{Depth, Presence, SourceError};
 use raft_node::outcome::Consistency;
 use raft_node::status::Role;
 
@@ -212,9 +212,19 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
     let follower = work.follower()?;
     let is_halted = matches!(follower.phase, FollowPhase::Halted(_));
     if follower.fence == Fence::MaybeRaised && (is_halted || follower.phase == FollowPhase::Following) {
+        let has_fenced_etcd = follower.has_tried_fence && work.follow.source_kind() == Some(SourceKind::Etcd);
+        // A change of users behind the fence can split etcd's members, which would then lose writes. The order of an
+        // abort has checked that already.
+        if is_halted
+            && has_fenced_etcd
+            && let Some(reason) = work.source.disagreement(Depth::Revisions).await?
+        {
+            return Err(Stop::Inconsistent(reason));
+        }
         work.source.set_fence(false, work.epoch).await?;
+
         // After the next step, a change of users from behind the fence would pass for an authorized one.
-        if !is_halted && follower.has_tried_fence && work.follow.source_kind() == Some(SourceKind::Etcd) {
+        if !is_halted && has_fenced_etcd {
             work.head().await?;
             copy_access(work).await?;
         }
