@@ -1,4 +1,4 @@
-"""Commands for keys that expire, and the warnings of `put` and `cas`."""
+"""Commands for keys that expire, and the warnings of `put`."""
 
 import json
 import os
@@ -17,7 +17,6 @@ def test_every_command_that_removes_a_ttl_says_so(rig: Rig) -> None:
     kv("batch", stdin=many)
     for arguments, stdin in [
         (["put", "k", "2"], ""),
-        (["cas", "k", "1", "2", "--output=json"], ""),
         (["txn"], '{"put":{"k":"2"}}'),
         (["txn"], '{"if":[{"key":"k","absent":true}],"then":[],"else":[{"put":"k","value":"2"}]}'),
         (["txn"], '{"put":{"k":"2"},"increment":{"n":1}}'),
@@ -27,9 +26,27 @@ def test_every_command_that_removes_a_ttl_says_so(rig: Rig) -> None:
         assert f"`k` {WARNING}" in kv(*arguments, stdin=stdin).stderr, arguments
 
     assert not kv("put", "k", "1").says(WARNING)
-    for command in "put k 1 --keep-lease", "cas k 1 1 --ttl=2h", "incr k", "delete k", "persist k", "-q put k 1":
+    for command in "put k 1 --keep-lease", "cas k 1 1 --lease=0", "incr k", "delete k", "persist k", "-q put k 1":
         kv("put", "k", "1", "--ttl=1h")
         assert not kv(*command.split()).says(WARNING), command
+
+
+def test_a_conditional_update_keeps_the_ttl_unless_told_otherwise(rig: Rig) -> None:
+    kv = Cluster(rig, 1).up().kv
+    holds = '"if":[{"key":"k","value":"1"}]'
+    for arguments, stdin, is_kept in [
+        ("cas k 1 2", "", True),
+        ("cas k --rev REV 2", "", True),
+        ("batch", '{"op":"put","key":"k","value":"2","if_rev":REV}', True),
+        ("txn", "{" + holds + ',"put":{"k":"2"}}', True),
+        ("txn", "{" + holds + ',"put":{"k":"2"},"increment":{"n":1}}', True),
+        ("txn", "{" + holds + ',"then":[{"put":"k","value":"2"}]}', True),
+        ("txn", "{" + holds + ',"then":[{"put":"k","value":"2","lease":"0"}]}', False),
+        ("cas k 1 2 --lease=0", "", False),
+    ]:
+        revision = str(kv("put", "k", "1", "--ttl=1h", "--output=json").json()["rev"])
+        kv(*arguments.replace("REV", revision).split(), stdin=stdin.replace("REV", revision))
+        assert (kv("get", "k").stdout, kv("ttl", "k").stdout != "none\n") == ("2\n", is_kept), (arguments, stdin)
 
 
 def test_a_ttl_is_shown_changed_and_removed(rig: Rig) -> None:

@@ -13,7 +13,7 @@ from . import contract, expiry, increments, leftovers, settings
 from .boot_timer import BootTimer
 from .candidates import Holder, Leaders, Queue
 from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
-from .expiry import PERMANENT, Expiry
+from .expiry import PERMANENT, UNCHANGED, Expiry
 from .history import PastPages, Version, Versions
 from .increments import Counted, Increment, Increments, Step
 from .items import AsyncItems, Changes, Pages, Source
@@ -42,7 +42,20 @@ from .session import Session, boot_ms
 from .timeouts import TIMEOUT_MAX, to_timeout
 from .token import Token
 from .token_uses import TokenUses, token_used
-from .transaction import Performed, Transaction, delete_range, of_key, performed, revoke, to_transaction, to_ttl_ms
+from .transaction import (
+    AUTO,
+    Attach,
+    Performed,
+    Transaction,
+    delete_range,
+    keeps_lease,
+    of_key,
+    performed,
+    revoke,
+    to_cas,
+    to_transaction,
+    to_ttl_ms,
+)
 from .turns import Gate, Lanes
 from .waiting import Cursor, Waiters
 
@@ -168,22 +181,29 @@ class AsyncClient:
         *,
         lease: Optional[AsyncLease] = None,
         ttl: Optional[float] = None,
-        keep_lease: bool = False,
+        keep_lease: bool = True,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key if the condition holds, else raises ConditionFailed.
 
         `condition`: the value that the key holds, the `mod_revision` that a read found, or `None`: it is not there.
-        `lease`, `ttl`, `keep_lease`: as in `put`. Without them, the key becomes permanent.
+        `lease`, `ttl`: as in `put`. Without them, the key keeps its lease or TTL; `keep_lease=False` removes it.
         """
         if isinstance(condition, CreateRevision):
             raise TypeError("the guard of a lock is a condition for `txn`, not for `cas`")
-        lifetime = expiry.to_expiry(None if lease is None else lease_id(lease), ttl, keep_lease)
-        if lifetime != PERMANENT:
-            expiring = to_transaction({key: condition}, {key: value}, (), lifetime.attach)
-            return await self._write_with(lifetime, expiring, token, timeout)
-        return await self._write(contract.cas(key, condition, value), token, timeout)
+        is_kept = keep_lease and lease is None and ttl is None and condition is not None
+        lifetime = expiry.to_expiry(None if lease is None else lease_id(lease), ttl, is_kept)
+        plain = contract.cas(key, condition, value)
+        if lifetime == PERMANENT:
+            return await self._write(plain, token, timeout)
+        if lifetime == UNCHANGED and contract.exceeds_txn(plain):
+            deadline = self._deadline(timeout)
+            read = functools.partial(self._ask, "read", deadline=deadline)
+            status = functools.partial(self._ask, "status", deadline=deadline)
+            if await expiry.needs_plain_cas(read, status, contract.to_key(key)):
+                return await self._write(plain, token, timeout)
+        return await self._write_with(lifetime, to_cas(key, condition, value, lifetime.attach), token, timeout)
 
     async def increment(
         self,
@@ -215,13 +235,19 @@ class AsyncClient:
         delete: Iterable[Bytes] = (),
         increment: Increments = {},
         lease: Optional[AsyncLease] = None,
+        keep_lease: bool = True,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
         keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
-        `incremented` of the result. An `Increment` in place of a number has bounds."""
-        attach = None if lease is None else lease_id(lease)
+        `incremented` of the result. An `Increment` in place of a number has bounds.
+
+        Without a `lease`, a key in both `when` and `put` keeps its lease or TTL, unless `keep_lease` is false. The
+        other keys become permanent."""
+        attach: Attach = AUTO if keep_lease else None
+        if lease is not None:
+            attach = lease_id(lease)
         orders = Orders(when, put, delete, increment)
 
         def send(order: Order, timeout: Optional[float]) -> Awaitable[Committed]:
@@ -240,7 +266,7 @@ class AsyncClient:
         put: Values,
         delete: Iterable[Bytes],
         increment: Increments,
-        attach: Optional[int],
+        attach: Attach,
         token: Optional[str],
         timeout: Optional[float],
     ) -> Committed:
@@ -249,8 +275,9 @@ class AsyncClient:
             transaction = to_transaction(when, put, delete, attach, len(steps))
             done, values = await self._increment(transaction, steps, token, timeout)
             return Committed(done.revision, done.existed(), dict(zip(keys, values)))
-        if attach is not None or contract.has_guard(when):
-            return await self._write_transaction(to_transaction(when, put, delete, attach), token, timeout)
+        transaction = to_transaction(when, put, delete, attach)
+        if isinstance(attach, int) or keeps_lease(transaction) or contract.has_guard(when):
+            return await self._write_transaction(transaction, token, timeout)
         return await self._write(contract.txn(when, put, delete), token, timeout)
 
     async def new_token(self, *, timeout: Optional[float] = None) -> str:
@@ -285,7 +312,7 @@ class AsyncClient:
     async def _write_with(
         self, lifetime: Expiry, transaction: Transaction, token: Optional[str], timeout: Optional[float]
     ) -> Committed:
-        """Commits a put or a cas that has the form of a transaction, because it sets the lifetime of its key."""
+        """Commits a put or a cas that has the form of a transaction, because it sets or keeps the lifetime of its key."""
         transaction.grant_ms = lifetime.grant_ms
         try:
             done = await self._commit(transaction, token, timeout, lifetime.meta())
@@ -589,7 +616,7 @@ class AsyncClient:
             if item is None or (lifetime == PERMANENT and item.get("l") is None):
                 return None
 
-            put_again = to_transaction({key: Revision(item["m"])}, {key: item["v"]}, (), lifetime.attach)
+            put_again = to_cas(key, Revision(item["m"]), item["v"], lifetime.attach)
             try:
                 return await self._write_with(lifetime, put_again, None, timeout)
             except ConditionFailed:

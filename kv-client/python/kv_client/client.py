@@ -102,14 +102,14 @@ class Client:
         *,
         lease: Optional[Lease] = None,
         ttl: Optional[float] = None,
-        keep_lease: bool = False,
+        keep_lease: bool = True,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Sets a key if the condition holds, else raises ConditionFailed.
 
         `condition`: the value that the key holds, the `mod_revision` that a read found, or `None`: it is not there.
-        `lease`, `ttl`, `keep_lease`: as in `put`. Without them, the key becomes permanent.
+        `lease`, `ttl`: as in `put`. Without them, the key keeps its lease or TTL; `keep_lease=False` removes it.
         """
         write = self._client.cas(
             key, condition, value, lease=_source(lease), ttl=ttl, keep_lease=keep_lease, token=token, timeout=timeout
@@ -144,14 +144,25 @@ class Client:
         delete: Iterable[Bytes] = (),
         increment: Increments = {},
         lease: Optional[Lease] = None,
+        keep_lease: bool = True,
         token: Optional[str] = None,
         timeout: Optional[float] = None,
     ) -> Committed:
         """Changes several keys at one revision if all conditions hold, else raises ConditionFailed. With a `lease`, the
         keys that were put are removed when that ends. `increment` adds to up to 16 keys; their new values are in
-        `incremented` of the result. An `Increment` in place of a number has bounds."""
+        `incremented` of the result. An `Increment` in place of a number has bounds.
+
+        Without a `lease`, a key in both `when` and `put` keeps its lease or TTL, unless `keep_lease` is false. The
+        other keys become permanent."""
         write = self._client.txn(
-            when=when, put=put, delete=delete, increment=increment, lease=_source(lease), token=token, timeout=timeout
+            when=when,
+            put=put,
+            delete=delete,
+            increment=increment,
+            lease=_source(lease),
+            keep_lease=keep_lease,
+            token=token,
+            timeout=timeout,
         )
         return self._run(write)
 

@@ -85,6 +85,13 @@ def cas(key: Bytes, condition: Condition, value: Bytes) -> Any:
     return {"c": {"k": to_key(key), "e": to_condition(condition), "v": written}}
 
 
+def exceeds_txn(operation: Any) -> bool:
+    """Returns whether a `cas` has more bytes than other transactions may have."""
+    body = operation["c"]
+    expected = body["e"]["v"] if "v" in body["e"] else b""
+    return 2 * len(body["k"]) + len(expected) + len(body["v"]) > TXN_SIZE_MAX
+
+
 def check_parts(deletes: object, **mappings: object) -> None:
     """Checks the types of the arguments of a transaction."""
     for name, mapping in mappings.items():

@@ -24,6 +24,8 @@ class Expiry(NamedTuple):
 
 
 PERMANENT = Expiry()
+UNCHANGED = Expiry(KEPT)
+LEVEL_LARGE_CAS = 11  # format level from which on every member takes a cas of any size through `kv.commit`
 
 
 def after(ttl: float) -> Expiry:
@@ -45,6 +47,18 @@ async def read_item(read: Ask, key: bytes, with_value: bool) -> Mapping[str, Any
     """Returns a key with its metadata, or `None` if it does not exist. `read` calls `kv.read`."""
     page = await read({"k": of_key(key), "n": 1, "w": "v" if with_value else "k", "c": "l"})
     return page["k"][0] if page["k"] else None
+
+
+async def needs_plain_cas(read: Ask, status: Ask, key: bytes) -> bool:
+    """Returns whether a cas above the size of a transaction must use `kv.write`, because a member may be too old to
+    take it otherwise. That cannot keep a lease, so a key that has one gets the member's refusal."""
+    try:
+        if dict((await status(None))["counters"]).get("format_level", LEVEL_LARGE_CAS) >= LEVEL_LARGE_CAS:
+            return False
+        item = await read_item(read, key, with_value=False)
+    except Unavailable:
+        return False
+    return item is None or item.get("l") is None
 
 
 async def time_left(read: Ask, leases: Ask, key: bytes) -> float | None:

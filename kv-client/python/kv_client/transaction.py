@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, Iterable, Mapping, NamedTuple, Optional, Union
 
 from . import contract
-from .contract import Bytes, Conditions, Values
+from .contract import Bytes, Condition, Conditions, Values
 from .outcome import NotCommitted, Revision
 
 TTL_MS_MIN, TTL_MS_MAX = 1_000, 400 * 86_400_000
@@ -17,6 +17,7 @@ Operation = Any
 Attach = Union[None, int, str]
 """The lease of a key that is put: none, the one with this id, `NEW_LEASE`, or with `KEPT` the one that it has."""
 KEPT = "k"
+AUTO = "auto"  # for `to_transaction`: `KEPT` for a key that a condition expects to exist, and otherwise none
 
 
 @dataclass
@@ -90,8 +91,25 @@ def to_transaction(
     """The transaction of `txn` for `kv.commit`. Its puts get the lease `attach`."""
     body = contract.txn(when, puts, deletes, increment_count)["t"]
     conditions = [to_condition(key, expected) for key, expected in body["i"]]
-    changes = [delete(key) if value is None else put(key, value, attach) for key, value in body["c"]]
+    tested = {key for key, expected in body["i"] if expected != "a"}
+
+    def lease_of(key: bytes) -> Attach:
+        if attach != AUTO:
+            return attach
+        return KEPT if key in tested else None
+
+    changes = [delete(key) if value is None else put(key, value, lease_of(key)) for key, value in body["c"]]
     return Transaction(conditions, changes)
+
+
+def to_cas(key: Bytes, condition: Condition, value: Bytes, attach: Attach) -> Transaction:
+    """The transaction of `cas`. Unlike in others, both of its values may have the maximum size."""
+    body = contract.cas(key, condition, value)["c"]
+    return Transaction([to_condition(body["k"], body["e"])], [put(body["k"], body["v"], attach)])
+
+
+def keeps_lease(transaction: Transaction) -> bool:
+    return any("p" in operation and operation["p"]["l"] == KEPT for operation in transaction.then)
 
 
 def to_condition(key: bytes, expected: Any) -> Any:

@@ -35,16 +35,31 @@ class Leases(unittest.TestCase):
         with self.assertRaises(ConditionFailed) as failed:
             self.kv.cas("room", None, "b", ttl=1)
         self.assertIsNone(failed.exception.number)
-        self.kv.cas("room", "a", "b", keep_lease=True)
+        self.kv.cas("room", "a", "b")
+        self.kv.txn(when={"room": "b"}, put={"room": "b"})
+        self.kv.txn(when={"room": "b"}, put={"room": "b"}, increment={"room-visits": 1})
         self.kv.put("room", "c", keep_lease=True)
         self.assertTrue(3000 < self.kv.ttl("room") <= 3600)
         with self.kv.grant(300) as lease:
             self.kv.cas("room", "c", "d", lease=lease)
             self.assertLessEqual(self.kv.ttl("room"), 300)
-            self.kv.cas("room", "d", "e")
+            self.kv.cas("room", "d", "e", keep_lease=False)
         self.assertEqual(self.kv.ttl("room"), math.inf)
         with self.assertRaisesRegex(ValueError, "keep_lease cannot"):
-            self.kv.cas("room", "e", "f", ttl=5, keep_lease=True)
+            self.kv.put("room", "f", ttl=5, keep_lease=True)
+        self.kv.expire("room", 3600)
+        self.kv.txn(when={"room": "e"}, put={"room": "f"}, keep_lease=False)
+        self.assertEqual(self.kv.ttl("room"), math.inf)
+
+    def test_a_cas_of_the_largest_values_keeps_the_ttl(self):
+        key, old, new = "k" * 4096, b"o" * (2 << 20), b"n" * (2 << 20)
+        self.kv.put(key, old, timeout=30)
+        self.kv.cas(key, old, new, timeout=30)
+        self.kv.expire(key, 3600, timeout=30)
+        self.kv.cas(key, new, old, timeout=30)
+        self.assertEqual(self.kv.get(key, timeout=30).value, old)
+        self.assertLessEqual(self.kv.ttl(key), 3600)
+        self.kv.delete(key)
 
     def test_a_ttl_is_changed_without_the_value_and_for_one_key(self):
         key, value = b"shared/\xff\0", b"\0\xfe\n"

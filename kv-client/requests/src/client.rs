@@ -4,8 +4,10 @@
 
 pub(crate) mod audit;
 mod auth;
+mod cas;
 pub(crate) mod commit;
 pub(crate) mod increment;
+mod large_cas;
 mod large_revision;
 mod lobbies;
 mod quorum;
@@ -137,7 +139,7 @@ impl Client {
         self.write(WriteOp::Delete { key: key.into_bytes() }).await
     }
 
-    /// Sets a key if the condition holds. The key loses its TTL; [`Client::cas_with`] keeps it, or sets one.
+    /// Sets a key if the condition holds. The key keeps its TTL or lease; [`Client::cas_with`] changes or removes it.
     pub async fn cas<K, V>(
         &self,
         key: impl IntoBytes<K>,
@@ -147,10 +149,14 @@ impl Client {
         self.write(WriteOp::Cas { key: key.into_bytes(), expect, value: value.into_bytes() }).await
     }
 
-    /// Writes exactly once, however often the request has to be sent.
+    /// Writes exactly once, however often the request has to be sent. A key that is put keeps its lease if a
+    /// condition is about it.
     pub async fn write(&self, op: WriteOp) -> Outcome {
         if let Err(error) = op.check() {
             return Outcome::NotCommitted(Reason::Refused(error.into()));
+        }
+        if let Some(update) = cas::keeping_leases(&op) {
+            return cas::outcome_of(&op, self.commit(update).await);
         }
         let written = self.in_session(|write| write.send_checked(&op)).await;
         written.map_or_else(Outcome::from, Outcome::from)
@@ -664,10 +670,13 @@ impl Write {
         &self.client
     }
 
-    /// Sends the write, as often as needed.
+    /// As [`Client::write`], as this write.
     pub async fn send(self, op: WriteOp) -> Outcome {
         if let Err(error) = op.check() {
             return Outcome::NotCommitted(Reason::Refused(error.into()));
+        }
+        if let Some(update) = cas::keeping_leases(&op) {
+            return cas::outcome_of(&op, self.commit(update).await);
         }
         self.send_checked(&op).await.map_or_else(Outcome::from, Outcome::from)
     }

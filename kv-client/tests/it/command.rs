@@ -15,7 +15,7 @@ use crate::support::played::{Manner, SNAPSHOT};
 
 #[tokio::test]
 async fn put_get_cas_delete_as_typed() {
-    let real = Real::start();
+    let real = Real::start_with_history();
     let put = real.run(&["put", "greeting", "hello"]).await;
     assert_eq!((put.code, put.text()), (Some(0), "committed at revision 102 (nothing was there before)\n"));
     let get = real.run(&["get", "greeting"]).await;
@@ -34,7 +34,7 @@ async fn put_get_cas_delete_as_typed() {
 
 #[tokio::test]
 async fn a_transaction_is_read_from_a_file_or_stdin() {
-    let real = Real::start();
+    let real = Real::start_with_history();
     assert_eq!(real.run(&["put", "a", "1"]).await.code, Some(0));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("txn.json");
@@ -81,7 +81,7 @@ async fn a_session_without_unknown_writes_is_closed() {
 
 #[tokio::test]
 async fn json_follows_its_schema() {
-    let real = Real::start();
+    let real = Real::start_with_history();
     let put = real.run(&["--output", "json", "put", "k", "v"]).await.json();
     assert_eq!(
         put,
@@ -523,7 +523,7 @@ async fn a_snapshot_goes_into_a_pipe_and_its_messages_do_not() {
 
 #[tokio::test]
 async fn a_write_that_ended_well_can_be_resolved_by_its_token_file() {
-    let real = Real::start();
+    let real = Real::start_with_history();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token").display().to_string();
     let (mut sessions, mut closed) = (0, 0);

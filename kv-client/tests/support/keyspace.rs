@@ -173,7 +173,7 @@ impl Keyspace {
             }
             Operation::Put { key, value, lease } => {
                 let lease = match lease {
-                    Attach::None => None,
+                    Attach::None | Attach::Auto => None,
                     Attach::Keep => run.before.get(key).and_then(|item| item.lease),
                     Attach::To(lease) if self.leases.contains_key(lease) => Some(*lease),
                     Attach::To(lease) => return Err(no_lease(*lease)),

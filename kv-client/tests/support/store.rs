@@ -41,6 +41,12 @@ impl State {
             self.revision = revision;
             self.record(id, WriteReply::Committed { revision, existed: false });
         }
+        if let CommitReply::ConditionFailed { revision, modified, number } = reply {
+            self.record(
+                id,
+                WriteReply::ConditionFailed { revision, mod_revision: modified, number: Some(number) },
+            );
+        }
         self.answers.insert(id, reply.clone());
         Ok(reply)
     }

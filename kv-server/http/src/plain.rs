@@ -231,7 +231,7 @@ fn lines(page: &ReadReply) -> Bytes {
     page.items.iter().map(|item| text::item(item, page.revision)).collect::<String>().into()
 }
 
-/// Sets a key, with a lease of its own if it has a time to live.
+/// Sets a key, with a lease of its own if it has a time to live. With a condition and no `ttl`, it keeps its lease.
 async fn put(
     gateway: &Gateway,
     key: Bytes,
@@ -239,7 +239,8 @@ async fn put(
     mut parameters: Parameters,
     body: Result<Bytes, Unread>,
 ) -> Result<HttpReply, String> {
-    let ttl = parameters.take_time("ttl")?;
+    let is_permanent = parameters.take_word("ttl", "none");
+    let ttl = if is_permanent { None } else { parameters.take_time("ttl")? };
     parameters.finish()?;
     let when = conditions(&parts.headers, &key)?;
     let value = match body {
@@ -251,7 +252,8 @@ async fn put(
         if when.is_empty() {
             return Ok(outcome::put(gateway.write(WriteOp::Put { key, value }).await, name));
         }
-        let then = vec![Operation::put(key, value)];
+        let then =
+            vec![Operation::put_with(key, value, if is_permanent { Attach::None } else { Attach::Keep })];
         let outcome = gateway.commit(Transaction { when, then, ..Transaction::default() }).await;
         return Ok(written(outcome, name));
     };

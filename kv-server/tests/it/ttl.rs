@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use kv_client::api::{
-    Access, At, ChangeId, Consistency, Expect, KeyRange, LeasesRequest, Operation, Transaction, TtlEvent,
+    Access, At, Attach, ChangeId, Condition, Consistency, Expect, KeyRange, LeasesRequest, Operation, Test,
+    Transaction, TtlEvent, Txn, WriteOp,
 };
 use kv_client::{Client, Expiry, Outcome, Reason, Ttl};
 
@@ -46,6 +47,31 @@ async fn delete_and_expire(client: &Client) -> Vec<Option<bool>> {
         }
     }
     causes
+}
+
+#[test]
+fn a_put_keeps_the_ttl_if_a_condition_is_about_its_key() {
+    on_cluster(1, 3, async |cluster: Cluster| {
+        cluster.leader(&ALL).await;
+        let client = cluster.library();
+        let revision = create(&client, "k", Expiry::After(HOUR)).await;
+        create(&client, "other", Expiry::After(HOUR)).await;
+        let holds = |value: &'static str| Condition::equal("k", Test::Value(value.into()));
+
+        client.cas("k", Expect::Revision(revision), "2").await.committed().unwrap();
+        let cas = WriteOp::Cas { key: "k".into(), expect: Expect::Value("2".into()), value: "3".into() };
+        client.begin().await.unwrap().send(cas).await.committed().unwrap();
+        let txn =
+            Txn::default().when("k", Expect::Value("3".into())).put("k", "x").put("k", "4").put("other", "");
+        client.write(WriteOp::Txn(txn)).await.committed().unwrap();
+        let nested = Operation::Nested(Transaction::default().then(Operation::put("k", "5")));
+        client.commit(Transaction::default().when(holds("4")).then(nested)).await.committed().unwrap();
+        assert_eq!((ttl_of(&client, "k").await, ttl_of(&client, "other").await), (Some(HOUR), None));
+
+        let detach = Operation::put_with("k", "6", Attach::None);
+        client.commit(Transaction::default().when(holds("5")).then(detach)).await.committed().unwrap();
+        assert_eq!(ttl_of(&client, "k").await, None);
+    });
 }
 
 #[test]

@@ -10,7 +10,7 @@ from typing import Any, Awaitable, Callable, Generic, Iterable, TypeVar, cast
 from ..asynchronous import AsyncClient
 from ..contract import Bytes, Conditions, Values
 from ..outcome import ConditionFailed, NotCommitted
-from ..transaction import Transaction, absent, to_transaction
+from ..transaction import AUTO, Transaction, absent, to_transaction
 from . import data
 from .outcome import Failed, NeedsOperator, Once
 from .records import RESULT_SIZE_MAX, Result, pack
@@ -73,7 +73,7 @@ async def _planned(effect: Callable[[], Awaitable[Effect[Any]]]) -> tuple[Transa
     except Failed as failed:
         return Transaction(), {"Err": data.encode(failed.error, RESULT_SIZE_MAX)}
     has_keys = planned.when or planned.put or planned.delete
-    transaction = to_transaction(planned.when, planned.put, planned.delete, None) if has_keys else Transaction()
+    transaction = to_transaction(planned.when, planned.put, planned.delete, AUTO) if has_keys else Transaction()
     return transaction, {"Ok": data.encode(planned.answer, RESULT_SIZE_MAX)}
 
 

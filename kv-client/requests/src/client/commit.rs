@@ -44,7 +44,8 @@ enum Sender<'a> {
 }
 
 impl<'a> Commit<'a> {
-    fn new(sender: Sender<'a>, transaction: Transaction) -> Self {
+    fn new(sender: Sender<'a>, mut transaction: Transaction) -> Self {
+        transaction.decide_leases();
         Self { unsent: Some((sender, transaction)), options: CommitOptions::default(), sent: None }
     }
 

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use rpc_core::rpc::Remote;
 
 use super::large_revision::LargeRevision;
-use super::results;
 use super::watch::WAIT_SHORT_MS;
+use super::{large_cas, results};
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
     Consistency, Hint, IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments, Item, KeyRange,
     KvError, KvExtensionsClient, KvLeaseKeysClient, KvStoreClient, KvTermsClient, LeaseKeysReply,
     LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest,
-    RenewRequest, Renewed, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
+    RenewRequest, Renewed, TXN_SIZE_MAX, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Write, WriteId};
 use crate::compat::local::{LocalCall, LocalNode};
@@ -178,6 +178,14 @@ impl Write {
         transaction: &Transaction,
         options: &CommitOptions,
     ) -> Result<CommitAnswer, WriteError> {
+        // Boxed because they are large, and few transactions need them.
+        if transaction.size() > TXN_SIZE_MAX
+            && let Some(cas) = Box::pin(self.client().cas_for_older_nodes(transaction)).await
+        {
+            let reply = Box::pin(self.send_checked(&cas)).await?;
+            return Ok(CommitAnswer { reply: large_cas::commit_reply(reply), leader: None });
+        }
+
         let request = |names| commit_request(names, transaction);
         let leader: fn(&CommitAnswer) -> Option<&Hint> = |answer| answer.leader.as_ref();
         let terms = || options.terms.clone();

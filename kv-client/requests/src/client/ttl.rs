@@ -9,10 +9,11 @@ use bytes::Bytes;
 use rpc_core::runtime::Instant;
 
 use crate::api::{
-    Attach, Condition, Consistency, Expect, Item, KeyRange, KvError, LeasesRequest, Operation, ReadRequest,
-    Relation, Test, Transaction, Wanted, WriteOp, check_key,
+    Attach, Consistency, Expect, Item, KeyRange, KvError, LeasesRequest, Operation, ReadRequest, Transaction,
+    Wanted, check_key,
 };
 use crate::client::Client;
+use crate::client::cas::condition;
 use crate::client::store::CommitOutcome;
 use crate::into_bytes::IntoBytes;
 use crate::outcome::{Committed, Outcome, Reason, Refusal, WriteError};
@@ -52,8 +53,7 @@ pub enum Ttl {
 }
 
 impl Client {
-    /// As [`Client::cas`], and sets the lifetime of the key. Unless that is [`Expiry::Never`], the write is a transaction,
-    /// so the expected and the new value share [`TXN_SIZE_MAX`](crate::api::TXN_SIZE_MAX).
+    /// As [`Client::cas`], and sets the lifetime of the key.
     pub async fn cas_with<K, V>(
         &self,
         key: impl IntoBytes<K>,
@@ -63,9 +63,6 @@ impl Client {
     ) -> Outcome {
         let key = key.into_bytes();
         let value = value.into_bytes();
-        if expiry == Expiry::Never {
-            return self.write(WriteOp::Cas { key, expect, value }).await;
-        }
         self.commit_put(expiry.put(key, Some(expect), value)).await
     }
 
@@ -163,16 +160,6 @@ impl Expiry {
             }
         };
         transaction.then(Operation::put_with(key, value, attach))
-    }
-}
-
-fn condition(key: Bytes, expect: Expect) -> Condition {
-    match expect {
-        Expect::Absent => Condition::absent(key),
-        Expect::Value(value) => Condition::equal(key, Test::Value(value)),
-        // No key was written at revision 0, so this never holds. "Equal to 0" would hold for a missing key.
-        Expect::Revision(0) => Condition { key, relation: Relation::Less, test: Test::Modified(0) },
-        Expect::Revision(revision) => Condition::equal(key, Test::Modified(revision)),
     }
 }
 

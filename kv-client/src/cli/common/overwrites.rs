@@ -1,4 +1,4 @@
-//! Warning that a command has removed the time to live (TTL) of keys.
+//! Warning that an unconditional put has removed the time to live (TTL) of keys.
 //!
 //! The answer to a write says only whether the key existed. So a command collects the keys that it has overwritten, and
 //! asks about them while it closes its session, which takes a round trip anyway. For a user who may only write, a put
@@ -23,8 +23,8 @@ impl Overwrites {
     pub(super) fn add_write(&self, op: &WriteOp, outcome: &Outcome) {
         let &Outcome::Committed { revision, existed: true } = outcome else { return };
         match op {
-            WriteOp::Put { key, .. } | WriteOp::Cas { key, .. } => self.add(key, revision),
-            WriteOp::Delete { .. } => {}
+            WriteOp::Put { key, .. } => self.add(key, revision),
+            WriteOp::Delete { .. } | WriteOp::Cas { .. } => {}
             WriteOp::Txn(txn) => {
                 for (key, _) in txn.changes.iter().filter(|(_, value)| value.is_some()) {
                     self.add(key, revision);
@@ -38,7 +38,10 @@ impl Overwrites {
         let operations = if branch.held { Some(&transaction.then) } else { transaction.otherwise.as_ref() };
         for step in operations.into_iter().flatten().zip(&branch.results) {
             match step {
-                (Operation::Put { key, lease: Attach::None, .. }, OperationResult::Put { existed: true }) => {
+                (
+                    Operation::Put { key, lease: Attach::None | Attach::Auto, .. },
+                    OperationResult::Put { existed: true },
+                ) => {
                     self.add(key, revision);
                 }
                 (Operation::Nested(nested), OperationResult::Nested(branch)) => {
@@ -74,9 +77,7 @@ impl Overwrites {
             0 => format!("`{key}` had a TTL, and no longer expires"),
             others => format!("`{key}` and {others} more had a TTL, and no longer expire"),
         };
-        note(format_args!(
-            "warning: {what}. `expire` sets a new TTL; `put` and `cas` keep one with --keep-lease"
-        ));
+        note(format_args!("warning: {what}. `expire` sets a new TTL; `cas` and `put --keep-lease` keep one"));
     }
 }
 

@@ -147,7 +147,7 @@ impl TryFrom<OperationObject> for api::Operation {
         match (get, get_prefix, put, delete, delete_prefix) {
             (None, None, Some(key), None, None) => {
                 let value = value.ok_or("puts a key without a value")?;
-                let attach = lease.map_or(Attach::None, Attach::from);
+                let attach = lease.map_or(Attach::Auto, Attach::from);
                 Ok(Self::put_with(key, value, attach))
             }
             _ if has_value => Err("has a value or a lease, which only `put` can have"),

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory as _};
 use kv_client::api::{Expect, WriteOp};
-use kv_client::{Expiry, Outcome, Reason};
+use kv_client::{Outcome, Reason};
 
 use super::lease_flags::LeaseFlags;
 use super::new_value::EmptyFlag;
@@ -17,8 +17,7 @@ use crate::cli::{Arguments, Exit};
 
 /// Set a key if it holds the expected value
 ///
-/// Like `put`, this makes the key permanent unless you give --ttl, --lease or --keep-lease. With one of those, the expected
-/// and the new value can have 2 MiB together.
+/// The key keeps its TTL or lease, unless you give --ttl or --lease.
 #[derive(Debug, Args)]
 #[command(override_usage = "kv-client cas [OPTIONS] <KEY> <EXPECT> <NEW>
        kv-client cas [OPTIONS] <KEY> --rev <N> <NEW>
@@ -56,6 +55,9 @@ impl Cas {
             Ok((ended, trace)) => (ended.without_number(), trace),
             Err(exit) => return exit,
         };
+
+        // A cas removes a TTL only on request.
+        context.forget_overwrites();
 
         // The outcome does not say what was compared.
         let outcome = &ended.outcome;
@@ -95,8 +97,8 @@ impl Cas {
         let key = input::bytes(self.key);
         let value = self.empty.read(new)?;
         Ok(match self.lease.expiry() {
-            Expiry::Never => Request::Op(WriteOp::Cas { key, expect, value }),
-            expiry => Request::of_one_key(expiry.put(key, Some(expect), value)),
+            None => Request::Op(WriteOp::Cas { key, expect, value }),
+            Some(expiry) => Request::of_one_key(expiry.put(key, Some(expect), value)),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Flags `--ttl`, `--lease` and `--keep-lease` of `put` and `cas`.
+//! Flags `--ttl` and `--lease` of `put` and `cas`.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use kv_client::Expiry;
 use crate::cli::io::input;
 use crate::cli::io::lease_id::LeaseId;
 
-/// Lease that the key belongs to from now on. Without a flag, it belongs to none.
+/// Lease that the key belongs to from now on.
 #[derive(Clone, Copy, Debug, Args)]
 #[group(multiple = false)]
 pub(super) struct LeaseFlags {
@@ -16,21 +16,18 @@ pub(super) struct LeaseFlags {
     /// renew` extends it
     #[arg(long, value_name = "TIME", value_parser = input::ttl)]
     ttl: Option<Duration>,
-    /// Remove the key when this lease ends; 0 stands for no lease
+    /// Remove the key when this lease ends; 0 makes the key permanent
     #[arg(long, value_name = "ID")]
     lease: Option<LeaseId>,
-    /// Keep the TTL or lease of the key, if it has one. Without one of these three options, the key becomes permanent
-    #[arg(long)]
-    keep_lease: bool,
 }
 
 impl LeaseFlags {
-    pub(super) fn expiry(self) -> Expiry {
+    /// Returns `None` without a flag.
+    pub(super) fn expiry(self) -> Option<Expiry> {
         match self {
-            Self { ttl: Some(ttl), .. } => Expiry::After(ttl),
-            Self { lease: Some(LeaseId(lease @ 1..)), .. } => Expiry::Lease(lease),
-            Self { keep_lease: true, .. } => Expiry::Keep,
-            Self { .. } => Expiry::Never,
+            Self { ttl: Some(ttl), .. } => Some(Expiry::After(ttl)),
+            Self { lease: Some(LeaseId(0)), .. } => Some(Expiry::Never),
+            Self { lease, .. } => lease.map(|LeaseId(lease)| Expiry::Lease(lease)),
         }
     }
 }

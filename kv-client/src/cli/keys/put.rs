@@ -28,6 +28,9 @@ pub(crate) struct Put {
     value: OsString,
     #[command(flatten)]
     lease: LeaseFlags,
+    /// Keep the TTL or lease of the key, if it has one. Without one of these three options, the key becomes permanent
+    #[arg(long, conflicts_with_all = ["ttl", "lease"])]
+    keep_lease: bool,
     #[command(flatten)]
     empty: EmptyFlag,
     #[command(flatten)]
@@ -36,11 +39,12 @@ pub(crate) struct Put {
 
 impl Put {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let Self { key, value, lease, empty, trace } = self;
+        let Self { key, value, lease, keep_lease, empty, trace } = self;
+        let expiry = if keep_lease { Expiry::Keep } else { lease.expiry().unwrap_or(Expiry::Never) };
         let read = || {
             let key = input::bytes(key);
             let value = empty.read(value)?;
-            Ok(match lease.expiry() {
+            Ok(match expiry {
                 Expiry::Never => Request::Op(WriteOp::Put { key, value }),
                 expiry => Request::of_one_key(expiry.put(key, None, value)),
             })

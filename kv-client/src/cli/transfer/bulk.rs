@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
-use kv_client::api::{Expect, KvError, Operation, Performed, TXN_SIZE_MAX, Transaction, WriteOp};
+use kv_client::api::{KvError, Operation, Performed, TXN_SIZE_MAX, Transaction, WriteOp};
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Token, terminal};
 use rpc_core::runtime::Instant;
 use serde::Serialize;
@@ -182,17 +182,11 @@ async fn send_once(
         Ok(write) => write,
         Err(refusal) => return Outcome::NotCommitted(Reason::Refused(refusal)),
     };
-    if let [change @ Change { key, value: Some(value), if_modified, .. }] = changes
+    if let [change @ Change { key, value: Some(value), if_modified: None, .. }] = changes
         && change.is_too_large_for_transaction()
     {
-        let key = key.clone();
-        let value = value.clone();
-        let op = match *if_modified {
-            None => WriteOp::Put { key, value },
-            Some(0) => WriteOp::Cas { key, expect: Expect::Absent, value },
-            Some(revision) => WriteOp::Cas { key, expect: Expect::Revision(revision), value },
-        };
-        return context.send(write, op).await;
+        // With a condition, it is a compare-and-set, which has room for any value.
+        return context.send(write, WriteOp::Put { key: key.clone(), value: value.clone() }).await;
     }
     let transaction = change::transaction(changes, granted, context.runtime.now());
     let outcome = match transaction.grant_ms {

@@ -170,7 +170,12 @@ pub(super) const OPTIONS: &[Guess] = &[
         "`kv-client cas KEY --rev N VALUE` sets a key that has not changed",
     ),
     guess(&["cas"], "ex px expire expires", "the option is `--ttl`"),
-    guess(&["put", "cas"], "ignore-lease keepttl keep-ttl", "the option is `--keep-lease`"),
+    guess(&["put"], "ignore-lease keepttl keep-ttl", "the option is `--keep-lease`"),
+    guess(
+        &["cas"],
+        "keep-lease ignore-lease keepttl keep-ttl",
+        "`cas` keeps the TTL or lease without an option",
+    ),
     guess(&["put"], "acquire release session", "`kv-client lock NAME` holds a lock"),
     guess(&["put", "delete"], "prev-kv", "`kv-client history KEY` shows earlier values"),
     guess(

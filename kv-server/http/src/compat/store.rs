@@ -10,7 +10,7 @@ use kv_client::api::{
     Login, MemberChange, ReadReply, ReadRequest, RenewRequest, Renewed, Resolved, Status, Terms, Transaction,
     VersionsRequest, WriteOp,
 };
-use kv_client::{Client, CommitOutcome, Endpoint, Outcome, Refusal, Token, WriteError};
+use kv_client::{Client, CommitOutcome, Endpoint, Expiry, Outcome, Refusal, Token, WriteError};
 use rpc_core::rpc::{Call, CallError, Code, Never};
 use serde::de::DeserializeOwned;
 
@@ -123,7 +123,11 @@ impl Store for Client {
     }
 
     async fn write(&self, op: WriteOp) -> Outcome {
-        Self::write(self, op).await
+        match op {
+            // As in etcd, a put without a lease removes that of its key.
+            WriteOp::Cas { key, expect, value } => self.cas_with(key, expect, value, Expiry::Never).await,
+            op => Self::write(self, op).await,
+        }
     }
 
     #[expect(deprecated, reason = "the port sends single requests for changes")]

@@ -40,6 +40,12 @@ impl Parameters {
         Some(self.0.remove(index).1)
     }
 
+    /// Removes a parameter if its value is `word`. Returns whether it did.
+    pub(super) fn take_word(&mut self, name: &str, word: &str) -> bool {
+        let index = self.0.iter().position(|(given, value)| *given == name && *value == word);
+        index.map(|index| self.0.remove(index)).is_some()
+    }
+
     /// As [`Parameters::take`], for a revision.
     pub(super) fn take_revision(&mut self, name: &str) -> Result<Option<u64>, String> {
         let Some(value) = self.take(name) else { return Ok(None) };

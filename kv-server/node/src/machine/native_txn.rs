@@ -548,7 +548,7 @@ impl<'a> Plan<'a> {
                 let current = keys::current(self.rows, key)?;
                 let held = current.map_or(0, |version| version.tag);
                 let lease = match lease {
-                    Attach::None => 0,
+                    Attach::None | Attach::Auto => 0,
                     Attach::Keep => held,
                     Attach::New if self.grants => self.lease,
                     Attach::New => return Err(Rejection::NoLease(0).into()),

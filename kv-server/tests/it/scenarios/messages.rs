@@ -2,8 +2,8 @@
 //! (`raft-node/src/network/messages.rs`).
 
 use kv_client::api::{
-    Expect, GetReply, GetRequest, KvError, ResolveRequest, Resolved, WriteAnswer, WriteOp, WriteReply,
-    WriteRequest,
+    CommitAnswer, CommitReply, CommitRequest, Condition, GetReply, GetRequest, KvError, Operation,
+    ResolveRequest, Resolved, Test, Transaction, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use raft_node::command::Command;
 use rpc_core::rpc::MethodId;
@@ -14,6 +14,7 @@ use rpc_core::wire::{Form, status};
 #[derive(Clone, Copy)]
 pub(super) enum Method {
     Write,
+    Commit,
     Resolve,
     Get,
     Forward,
@@ -28,6 +29,7 @@ impl Method {
     pub(super) fn of(id: u32) -> Option<Self> {
         let all = [
             ("kv.write", Self::Write),
+            ("kv.commit", Self::Commit),
             ("kv.resolve", Self::Resolve),
             ("kv.get", Self::Get),
             ("raft.ask", Self::Forward),
@@ -61,6 +63,10 @@ impl Names {
             Method::Write => {
                 let WriteRequest { session, sequence, op, .. } = codec::decode(body).unwrap();
                 format!("{}: {}", self.write(session, sequence), operation(&op))
+            }
+            Method::Commit => {
+                let CommitRequest { session, sequence, transaction, .. } = codec::decode(body).unwrap();
+                format!("{}: {}", self.write(session, sequence), cas(&transaction))
             }
             Method::Resolve => {
                 let ResolveRequest { session, sequence, .. } = codec::decode(body).unwrap();
@@ -101,7 +107,7 @@ impl Names {
 pub(super) fn response(method: Method, status: u64, body: &[u8]) -> String {
     match (status, method) {
         (status::OK, _) => {}
-        (status::METHOD_ERROR, Method::Write | Method::Resolve | Method::Get) => {
+        (status::METHOD_ERROR, Method::Write | Method::Commit | Method::Resolve | Method::Get) => {
             return codec::decode::<KvError>(body).unwrap().to_string();
         }
         _ => return "refused".to_owned(),
@@ -109,6 +115,11 @@ pub(super) fn response(method: Method, status: u64, body: &[u8]) -> String {
     let value: Value = codec::decode(body).unwrap();
     match method {
         Method::Write => reply(codec::decode::<WriteAnswer>(body).unwrap().reply),
+        Method::Commit => match codec::decode::<CommitAnswer>(body).unwrap().reply {
+            CommitReply::Committed(performed) => format!("committed at revision {}", performed.revision),
+            CommitReply::ConditionFailed { .. } => "the condition failed".to_owned(),
+            other => format!("{other:?}"),
+        },
         Method::Resolve => resolved(codec::decode(body).unwrap()),
         Method::Get => found(&codec::decode(body).unwrap()),
         Method::Forward => "the outcome of what you forwarded".to_owned(),
@@ -159,10 +170,16 @@ fn reply(reply: WriteReply) -> String {
 fn operation(op: &WriteOp) -> String {
     match op {
         WriteOp::Put { key, value } => format!("put {} {}", text(key), text(value)),
-        WriteOp::Cas { key, expect: Expect::Value(old), value } => {
+        other => format!("{other:?}"),
+    }
+}
+
+fn cas(transaction: &Transaction) -> String {
+    match (transaction.when.as_slice(), transaction.then.as_slice()) {
+        ([Condition { test: Test::Value(old), .. }], [Operation::Put { key, value, .. }]) => {
             format!("cas {} {} {}", text(key), text(old), text(value))
         }
-        other => format!("{other:?}"),
+        _ => format!("{transaction:?}"),
     }
 }
 

@@ -81,6 +81,23 @@ fn a_key_with_a_time_to_live_has_a_lease() {
 }
 
 #[test]
+fn a_conditional_put_keeps_the_lease_unless_it_names_a_ttl() {
+    on_port(async |port: Port| {
+        port.plain("PUT", "/kv/a?ttl=1h", "x").await;
+        let lease = port.items("a").await[0].lease;
+        for (path, condition, kept) in [
+            ("/kv/a", ("if-match", "\"11\""), lease),
+            ("/kv/a", ("if-match", "*"), lease),
+            ("/kv/a", ("if-none-match", "\"11\""), lease),
+            ("/kv/a?ttl=none", ("if-match", "*"), None),
+        ] {
+            assert_eq!(port.client().await.send("PUT", path, &[condition], "y").await.status, 200);
+            assert_eq!(port.items("a").await[0].lease, kept, "{path} {condition:?}");
+        }
+    });
+}
+
+#[test]
 fn keys_are_listed_line_by_line() {
     on_port(async |port: Port| {
         for key in ["a/1", "a/2", "a/3", "b"] {

@@ -6,15 +6,19 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Hint, Item, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, Terms, check_key};
+use crate::api::{
+    Hint, Item, KEY_SIZE_MAX, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, Terms, VALUE_SIZE_MAX,
+    check_key,
+};
 use crate::into_bytes::IntoBytes;
 
 /// Transaction. If all conditions hold, it performs the operations in `then`, and otherwise those in
 /// `otherwise`. Without `otherwise`, a false condition makes the transaction *not committed*.
 ///
 /// It has at most [`TXN_KEYS_MAX`] conditions, and as many operations in each branch, including all that is
-/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total. Its deletes remove any number of
-/// keys; before format level 7, it changes at most [`crate::api::CHANGED_KEYS_MAX`].
+/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total, unless it is a compare-and-set: one put,
+/// with conditions only on its key. Then both the expected and the new value may have the maximum size.
+/// Its deletes remove any number of keys; before format level 7, it changes at most [`crate::api::CHANGED_KEYS_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
     /// Conditions on the present state of keys.
@@ -147,6 +151,10 @@ pub enum Attach {
     /// The key belongs to the new lease of this transaction ([`Transaction::grant_ms`]).
     #[serde(rename = "g")]
     New,
+    /// [`Attach::Keep`] if a condition of the transaction is about this key, other than that it is absent. Otherwise
+    /// [`Attach::None`]. The client decides this, so no node receives it.
+    #[serde(rename(serialize = "n"), skip_deserializing)]
+    Auto,
 }
 
 /// Key of an empty entry in the metadata of `kv.commit`: the new lease of the transaction belongs to its key, so
@@ -365,8 +373,9 @@ impl Transaction {
         if count > TXN_KEYS_MAX {
             return Err(KvError::TooManyKeys { count: count as u64, max: TXN_KEYS_MAX as u64 });
         }
-        if total.size > TXN_SIZE_MAX {
-            return Err(KvError::too_large(Limited::Request, total.size, TXN_SIZE_MAX));
+        let size_max = if self.is_cas() && terms.ranges.is_empty() { CAS_SIZE_MAX } else { TXN_SIZE_MAX };
+        if total.size > size_max {
+            return Err(KvError::too_large(Limited::Request, total.size, size_max));
         }
         if total.attaches_new && self.grant_ms.is_none() {
             return Err(denied("a key is put with a new lease, but the transaction grants none"));
@@ -378,6 +387,38 @@ impl Transaction {
             crate::api::leases::lease::check_ttl(ttl_ms)?;
         }
         Ok(())
+    }
+
+    /// Returns whether this is one put, with conditions on its key and on no other.
+    fn is_cas(&self) -> bool {
+        let ([Operation::Put { key, .. }], None) = (self.then.as_slice(), &self.otherwise) else {
+            return false;
+        };
+        !self.when.is_empty() && self.when.iter().all(|condition| condition.key == key)
+    }
+
+    /// Replaces each [`Attach::Auto`] with [`Attach::Keep`] or [`Attach::None`].
+    #[doc(hidden)]
+    pub fn decide_leases(&mut self) {
+        self.decide_leases_within(&mut Vec::new());
+    }
+
+    /// `tested` has the keys in the conditions of the enclosing transactions.
+    fn decide_leases_within(&mut self, tested: &mut Vec<Bytes>) {
+        let enclosing_count = tested.len();
+        let updates = self.when.iter().filter(|condition| !condition.is_absent());
+        tested.extend(updates.map(|condition| condition.key.clone()));
+
+        for operation in self.then.iter_mut().chain(self.otherwise.iter_mut().flatten()) {
+            match operation {
+                Operation::Put { key, lease: lease @ Attach::Auto, .. } => {
+                    *lease = if tested.contains(key) { Attach::Keep } else { Attach::None };
+                }
+                Operation::Nested(nested) => nested.decide_leases_within(tested),
+                _ => {}
+            }
+        }
+        tested.truncate(enclosing_count);
     }
 }
 
@@ -430,6 +471,11 @@ impl Condition {
     pub fn equal<K>(key: impl IntoBytes<K>, test: Test) -> Self {
         Self { key: key.into_bytes(), relation: Relation::Equal, test }
     }
+
+    /// Returns whether this is [`Condition::absent`].
+    fn is_absent(&self) -> bool {
+        self.relation == Relation::Equal && self.test == Test::Created(0)
+    }
 }
 
 impl Operation {
@@ -438,9 +484,10 @@ impl Operation {
         Self::Get { keys: KeyRange::of_key(key), limit: 1 }
     }
 
-    /// Creates an operation that sets a key, which then belongs to no lease.
+    /// Creates an operation that sets a key. The key keeps its lease if a condition of the transaction is about it, and
+    /// otherwise loses it ([`Attach::Auto`]).
     pub fn put<K, V>(key: impl IntoBytes<K>, value: impl IntoBytes<V>) -> Self {
-        Self::put_with(key, value, Attach::None)
+        Self::put_with(key, value, Attach::Auto)
     }
 
     /// Creates an operation that sets a key and its lease.
@@ -474,5 +521,7 @@ fn denied(reason: &str) -> KvError {
     KvError::Denied { reason: reason.to_owned() }
 }
 
+/// Maximum size in bytes of a compare-and-set: the key with the expected value, and with the new one.
+const CAS_SIZE_MAX: usize = 2 * (KEY_SIZE_MAX + VALUE_SIZE_MAX);
 /// Maximum depth of nested transactions.
 const DEPTH_MAX: usize = 4;

@@ -543,7 +543,7 @@ mod tests {
         )
         .unwrap();
         let page = Operation::Get { keys: KeyRange::of_key("a"), limit: PAGE_KEYS_MAX };
-        assert_eq!(plan.transaction.then, [page, Operation::put("a", "")]);
+        assert_eq!(plan.transaction.then, [page, Operation::put_with("a", "", Attach::None)]);
         let got = OperationResult::Got { items: vec![item("a", "old")], more: false };
         let results = vec![got, OperationResult::Put { existed: true }];
         let mut answer = plan.answer(performed(true, results)).unwrap();

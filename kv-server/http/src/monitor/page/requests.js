@@ -108,8 +108,7 @@ const itemOf = kv => ({
  */
 async function write(key, revision, value, has_lease) {
   try {
-    // Only a transaction can keep the lease of the key.
-    const is_plain = value?.length > TXN_VALUE_SIZE_MAX && !has_lease;
+    const is_plain = value?.length > TXN_VALUE_SIZE_MAX;
     return await (is_plain ? writePlain(key, revision, value) : writeTxn(key, revision, value, has_lease));
   } catch (error) {
     if (error instanceof Refusal) return { outcome: 'not_committed', reason: error.message };

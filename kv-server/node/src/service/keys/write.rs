@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    CloseRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved, Terms,
-    Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+    CloseRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved,
+    TXN_SIZE_MAX, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };
 use kv_port::{Commit, Error};
 use raft_node::outcome::OpenOutcome;
@@ -22,7 +22,7 @@ use super::results::Settled;
 use super::{KeysState, bound_leases, owners, results};
 use crate::machine::SMALL_VALUE_SIZE_MAX;
 use crate::machine::levels::LEVEL_VERSIONS;
-use crate::machine::levels::{self, LEVEL_LARGE, LEVEL_TERMS};
+use crate::machine::levels::{self, LEVEL_HUGE, LEVEL_LARGE, LEVEL_TERMS};
 use crate::machine::native_txn::{Rejection, TransactionCommand, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
@@ -234,6 +234,8 @@ pub(in crate::service) async fn commit(
     let Commit { transaction, terms, is_bound, increments } = commit;
     let level = match terms {
         _ if !increments.is_empty() => levels::of_increments(&increments),
+        // Only a compare-and-set can be this large.
+        _ if transaction.size() > TXN_SIZE_MAX => LEVEL_HUGE,
         _ if transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
         Some(_) => LEVEL_TERMS,
         None => LEVEL_VERSIONS,
