@@ -20,7 +20,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::browse::{LIMIT_DEFAULT, given_limit};
-use super::outcome::{error, refused};
+use super::outcome::{UNKNOWN, error, refused};
 use super::query::{Parameters, decode};
 use super::without_body;
 use crate::memory::budget::{Account, Share};
@@ -274,7 +274,7 @@ async fn start(
         Ok(Err(bad)) => return Err(bad.to_string()),
         Err(_) => {
             let message = "the flow may have been started: the same request again tells";
-            error(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
+            error(UNKNOWN, "unknown", message)
         }
     })
 }
@@ -390,7 +390,7 @@ fn changed(id: &str, state: &'static str, changed: Result<(), OperateError>) -> 
         ) => refused(&refusal),
         Err(OperateError::Write(WriteError::Unknown(_))) => {
             let message = "the flow may have been changed: the same request again tells";
-            error(StatusCode::GATEWAY_TIMEOUT, "unknown", message)
+            error(UNKNOWN, "unknown", message)
         }
         Err(reason) => error(StatusCode::CONFLICT, "condition_failed", &reason.to_string()),
     }

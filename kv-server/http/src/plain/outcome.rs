@@ -17,6 +17,10 @@ pub(super) const KV_TOKEN: HeaderName = HeaderName::from_static("kv-token");
 /// Header with the revision of the answer.
 pub(super) const KV_REVISION: HeaderName = HeaderName::from_static("kv-revision");
 
+/// Status of a write whose outcome is unknown. Tools and proxies repeat a request after a 5xx, 408 or 429, and some after
+/// a 409, which would make a second write.
+pub(super) const UNKNOWN: StatusCode = StatusCode::FAILED_DEPENDENCY;
+
 /// Outcome of a write. The first four fields are always there.
 #[derive(Default, Serialize)]
 struct Written {
@@ -99,10 +103,7 @@ fn unanswered(error: WriteError, name: impl FnOnce(Token) -> String) -> HttpRepl
         WriteError::Unknown(token) => unknown(token, name(token)),
         WriteError::Interrupted => {
             let message = Some("the node has stopped, and the write may have been applied".to_owned());
-            settled(
-                StatusCode::GATEWAY_TIMEOUT,
-                &Written { outcome: "unknown", message, ..Written::default() },
-            )
+            settled(UNKNOWN, &Written { outcome: "unknown", message, ..Written::default() })
         }
     }
 }
@@ -171,7 +172,7 @@ fn unknown(token: Token, name: String) -> HttpReply {
         message: Some(message),
         ..Written::default()
     };
-    settled(StatusCode::GATEWAY_TIMEOUT, &written)
+    settled(UNKNOWN, &written)
 }
 
 fn unknowable(why: Unknowable) -> HttpReply {
@@ -255,14 +256,14 @@ mod tests {
             (refused(KvError::NoQuorum), 503, "not_committed"),
             (refused(KvError::EmptyKey), 400, "not_committed"),
             (refused(KvError::DiskFull { free: 1, reserve: 2 }), 507, "not_committed"),
-            (written(Err(WriteError::Unknown(TOKEN))), 504, "unknown"),
-            (resolved(Err(KvError::NoQuorum.into())), 504, "unknown"),
+            (written(Err(WriteError::Unknown(TOKEN))), 424, "unknown"),
+            (resolved(Err(KvError::NoQuorum.into())), 424, "unknown"),
             (resolved(Ok(Resolved::Unknowable(Unknowable::SessionExpired))), 410, "unknown"),
         ] {
             assert_eq!(reply.status().as_u16(), status, "{outcome}");
             assert_eq!(reply.headers()[KV_OUTCOME], outcome, "{status}");
             let has_token = reply.headers().get(KV_TOKEN).is_some_and(|token| *token == TOKEN.to_string());
-            assert_eq!(has_token, status == 504, "{status}");
+            assert_eq!(has_token, status == 424, "{status}");
         }
     }
 }

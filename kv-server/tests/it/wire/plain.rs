@@ -172,7 +172,7 @@ fn an_unknown_write_is_settled_by_its_token() {
     on_leader_of_three(async |port: Port| {
         port.cluster.isolate(1);
         let unknown = port.plain("PUT", "/kv/a", "x").await;
-        assert_eq!((unknown.status.as_u16(), unknown.header("kv-outcome")), (504, "unknown"));
+        assert_eq!((unknown.status.as_u16(), unknown.header("kv-outcome")), (424, "unknown"));
         let token = unknown.header("kv-token");
 
         port.cluster.world.heal_links();

@@ -209,7 +209,7 @@ function flowPane(id, query, changed) {
     try {
       const { ok, status, body } = await send(`${path}/${verb}`, {});
       // The node gives its reason as one word. A proxy that reports a failure cannot know the outcome.
-      const is_unknown = status === 504 || (status >= 500 && !/^[a-z_]+$/.test(body.error ?? ''));
+      const is_unknown = body.error === 'unknown' || status === 504 || (status >= 500 && !/^[a-z_]+$/.test(body.error ?? ''));
       if (ok) tell('committed', h('b', {}, verb === 'retry' ? 'Continued. ' : 'Cancelled. '), done);
       else if (is_unknown) tell('unknown', h('b', {}, 'Unknown. '), 'The flow may have been changed. It is safe to try again.');
       else tell('not_committed', h('b', {}, 'Not changed. '), sentence(body.message ?? body));
