@@ -3,12 +3,12 @@
 //! This module knows neither sockets nor etcd's messages.
 
 mod browse;
+mod conditions;
 mod event_id;
 mod flows;
 mod folders;
 mod load;
 mod outcome;
-mod query;
 mod rights;
 mod text;
 mod watch;
@@ -27,12 +27,13 @@ use kv_client::api::{
 };
 use kv_port::{Commit, Error};
 
+use self::conditions::{conditions, is_named};
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
-use self::query::{Parameters, conditions, decode, is_named};
 use crate::memory::budget::Account;
 use crate::memory::limits::BODY_SIZE_MAX;
 use crate::request::body::{Unread, Upload, Whole};
 use crate::request::gateway::Gateway;
+use crate::request::query::{Parameters, decode};
 use crate::request::reply::{self, HttpReply, Type};
 
 pub(crate) use self::outcome::error;

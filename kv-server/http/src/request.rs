@@ -9,5 +9,6 @@ pub(crate) mod guard;
 pub(crate) mod gzip;
 pub(crate) mod horizon;
 pub(crate) mod leader;
+pub(crate) mod query;
 pub(crate) mod reply;
 mod settling;

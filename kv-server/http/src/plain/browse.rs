@@ -13,10 +13,10 @@ use serde::Serialize;
 
 use super::folders;
 use super::outcome::{lease_id, refused};
-use super::query::Parameters;
 use super::rights::Rights;
 use super::text::KeyObject;
 use crate::request::gateway::Gateway;
+use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply};
 
 pub(super) const PATHS: [&str; 6] = ["/cluster", "/whoami", "/keys", "/du", "/history", "/leases"];

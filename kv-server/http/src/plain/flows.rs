@@ -21,12 +21,12 @@ use serde_json::Value;
 
 use super::browse::{LIMIT_DEFAULT, given_limit};
 use super::outcome::{UNKNOWN, error, refused};
-use super::query::{Parameters, decode};
 use super::without_body;
 use crate::memory::budget::{Account, Share};
 use crate::memory::json_size::{JsonSize, TooDeep};
 use crate::request::body::Unread;
 use crate::request::gateway::Gateway;
+use crate::request::query::{Parameters, decode};
 use crate::request::reply::{self, HttpReply, Type};
 
 /// Flow or flows that a path names, and what is done with them.

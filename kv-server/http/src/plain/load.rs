@@ -3,8 +3,8 @@
 use hyper::StatusCode;
 
 use super::outcome::refused;
-use super::query::Parameters;
 use crate::request::gateway::Gateway;
+use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply};
 
 pub(super) const PATHS: [&str; 2] = ["/top", "/slow"];

@@ -16,10 +16,10 @@ use kv_port::watch::{Page, Subscription, Update, Watch};
 use rpc_core::runtime::BoxFuture;
 
 use super::outcome::{error, refused};
-use super::query::Parameters;
 use super::{event_id, text};
 use crate::request::events::{Format, Sender, fragments};
 use crate::request::gateway::{Gateway, WatchPermit};
+use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply, Type};
 
 /// Time between two comments. They show proxies that the answer is in use, and the port that the client is still there.
