@@ -3,6 +3,7 @@
 //! This module knows neither sockets nor etcd's messages.
 
 mod browse;
+mod byte_range;
 mod conditions;
 mod event_id;
 mod flows;
@@ -30,7 +31,7 @@ use kv_port::{Commit, Error};
 use self::conditions::{conditions, is_named};
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use crate::memory::budget::Account;
-use crate::memory::limits::BODY_SIZE_MAX;
+use crate::memory::limits::{BODY_SIZE_MAX, DISCARD_TIME_MAX};
 use crate::request::body::{Unread, Upload, Whole};
 use crate::request::gateway::Gateway;
 use crate::request::query::{Parameters, decode};
@@ -49,6 +50,11 @@ pub(crate) fn methods(path: &str) -> Option<&'static str> {
     } else {
         (path.starts_with("/watch/") || browse::has(path) || load::has(path)).then_some("GET, HEAD")
     }
+}
+
+/// Returns whether a path names one key.
+pub(crate) fn is_key(path: &str) -> bool {
+    path.strip_prefix("/kv/").is_some_and(|key| !key.is_empty())
 }
 
 /// Returns whether a request may take for ever.
@@ -80,16 +86,20 @@ pub(crate) async fn serve(
     mut upload: Box<Upload>,
     account: &Account,
 ) -> HttpReply {
+    let path = parts.uri.path();
     let body = match whole_body(&parts.method) {
         Some(_) => upload.into_bytes(account),
         None => {
+            let refusal = refuse_body(gateway, parts, &mut upload).await;
             // Otherwise, HTTP/2 would collect a body that is never read.
             upload.discard().await;
             drop(upload);
+            if let Some(refusal) = refusal {
+                return refusal;
+            }
             Ok(Bytes::new())
         }
     };
-    let path = parts.uri.path();
     let parameters = Parameters::new(parts.uri.query());
     let served = if let Some(key) = path.strip_prefix("/kv/") {
         let key = decode(key);
@@ -103,7 +113,7 @@ pub(crate) async fn serve(
     } else if let Some(prefix) = path.strip_prefix("/watch/") {
         watch::watch(gateway, decode(prefix), parts, parameters).await
     } else if let Some(token) = path.strip_prefix("/resolve/") {
-        resolve(gateway, token).await
+        resolve(gateway, token, parameters).await
     } else if flows::methods(path).is_some() {
         flows::serve(gateway, parts, parameters, body, account).await
     } else if load::has(path) {
@@ -116,10 +126,35 @@ pub(crate) async fn serve(
     served.unwrap_or_else(|bad| error(StatusCode::BAD_REQUEST, "bad_request", &bad))
 }
 
+/// Returns the refusal of a request that takes no body, but has one. `curl -d` puts parameters there, and the request must
+/// not be served without them. `{}` passes, because some clients send JSON with every POST.
+async fn refuse_body(gateway: &Gateway, parts: &Parts, upload: &mut Upload) -> Option<HttpReply> {
+    if upload.has_ended() || methods(parts.uri.path()).is_none() {
+        return None;
+    }
+
+    // A client of HTTP/2 may leave its stream open without sending anything.
+    let _ = gateway.runtime.timeout(DISCARD_TIME_MAX, upload.read_until(UNUSED_BODY_SIZE)).await;
+    match upload.arrived().map(<[u8]>::trim_ascii) {
+        Ok(b"" | b"{}") => None,
+        Ok(_) if parts.method == Method::POST && is_key(parts.uri.path()) && parts.uri.query().is_none() => {
+            Some(post_without_increment())
+        }
+        Ok(_) => {
+            let message = format!("this {} takes no body: give its parameters in the URL", parts.method);
+            Some(error(StatusCode::BAD_REQUEST, "bad_body", &message))
+        }
+        Err(unread) => Some(without_body(unread)),
+    }
+}
+
+/// Number of bytes that show whether a body has any content.
+const UNUSED_BODY_SIZE: usize = 16;
+
 /// Takes the parameters that select a state: a revision, or the state that one node has applied.
 fn state(parameters: &mut Parameters) -> Result<(Option<At>, Consistency), String> {
     let at = parameters.take_revision("rev")?.map(|revision| At { cluster: None, revision });
-    let is_stale = parameters.take("stale").is_some();
+    let is_stale = parameters.take_flag("stale")?;
     Ok((at, if is_stale { Consistency::Stale } else { Consistency::Linearizable }))
 }
 
@@ -163,7 +198,7 @@ async fn get(
     } else if is_named(IF_NONE_MATCH) == Some(true) {
         reply::whole(StatusCode::NOT_MODIFIED, Type::Bytes, Bytes::new())
     } else {
-        reply::whole(StatusCode::OK, Type::Bytes, item.value.unwrap_or_default())
+        byte_range::answer(&parts.headers, item.value.unwrap_or_default(), item.modified)
     };
     reply.headers_mut().extend(etag(item.modified));
     reply.headers_mut().extend(item.lease.and_then(lease));
@@ -272,11 +307,7 @@ async fn increment(
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
     let Some(by) = parameters.take_integer("increment")? else {
-        // Most likely this is `curl -d VALUE` without a method.
-        let message = "use PUT to set a key; POST needs the parameter `increment`";
-        let mut reply = error(StatusCode::METHOD_NOT_ALLOWED, "bad_method", message);
-        reply.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE"));
-        return Ok(reply);
+        return Ok(post_without_increment());
     };
     let increment = Increment::new(key.clone(), by)
         .min(parameters.take_integer("min")?)
@@ -289,6 +320,14 @@ async fn increment(
     Ok(outcome::incremented(gateway.increment(commit.clone()).await, &commit, |token| {
         gateway.write_token(token)
     }))
+}
+
+/// Returns the answer to what is most likely `curl -d VALUE` without a method.
+fn post_without_increment() -> HttpReply {
+    let message = "use PUT to set a key; POST needs the parameter `increment`";
+    let mut reply = error(StatusCode::METHOD_NOT_ALLOWED, "bad_method", message);
+    reply.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, PUT, DELETE"));
+    reply
 }
 
 /// Returns the answer to a request whose body was not read.
@@ -320,7 +359,8 @@ async fn delete(
 }
 
 /// Settles a write of unknown outcome.
-async fn resolve(gateway: &Gateway, name: &str) -> Result<HttpReply, String> {
+async fn resolve(gateway: &Gateway, name: &str, parameters: Parameters) -> Result<HttpReply, String> {
+    parameters.finish()?;
     let token = match gateway.node.own_write(gateway.context(), name.to_owned()).await {
         Ok(token) => token,
         Err(Error::NoToken(error)) => return Err(format!("`{name}` is not a token: {error}")),

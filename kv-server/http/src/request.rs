@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub(crate) mod gateway;
 pub(crate) mod guard;
 pub(crate) mod gzip;
+pub(crate) mod headers;
 pub(crate) mod horizon;
 pub(crate) mod leader;
 pub(crate) mod query;

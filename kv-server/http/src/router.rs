@@ -31,8 +31,10 @@ use crate::request::body::{Upload, Whole};
 use crate::request::deadline::{self, Deadline};
 use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
+use crate::request::headers;
 use crate::request::horizon::Horizon;
 use crate::request::leader;
+use crate::request::query::Parameters;
 use crate::request::reply::{self, Body, COVERED_SIZE_MAX, HttpReply, Type};
 use crate::{etcd, plain};
 
@@ -331,13 +333,25 @@ impl Router {
         {
             return Break(form.not_allowed(&parts.method, allowed));
         }
+        if !matches!(form, Form::Etcd(_))
+            && form.methods(path).is_some()
+            && let Err(unsupported) = headers::check(parts, plain::is_key(path))
+        {
+            return Break(plain::error(unsupported.status, "bad_header", &unsupported.message));
+        }
+        let bad_request = |message: String| plain::error(StatusCode::BAD_REQUEST, "bad_request", &message);
         Break(match form {
-            Form::Version => reply::json(StatusCode::OK, &etcd::version()),
+            Form::Version => match Parameters::new(parts.uri.query()).finish() {
+                Ok(()) => reply::json(StatusCode::OK, &etcd::version()),
+                Err(message) => bad_request(message),
+            },
             // A busy port is not a reason to restart the node.
             Form::Health => {
                 upload.discard().await;
                 let _serving = link.serve_guest();
-                Box::pin(health::serve(&self.gateway, path, parts.uri.query())).await
+                Box::pin(health::serve(&self.gateway, path, parts.uri.query()))
+                    .await
+                    .unwrap_or_else(bad_request)
             }
             Form::Page => page::serve(&self.gateway.runtime),
             Form::Misdirected => reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),

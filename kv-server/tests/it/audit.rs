@@ -49,7 +49,12 @@ async fn an_audit_file_has_changes_and_denied_requests_with_their_clients() {
         ("GET", "/kv/b", &header, 403),
         ("GET", "/kv/a", "", 401),
     ] {
-        assert_eq!(request_with(&client, port, method, path, header, "v").await.0, status, "{method} {path}");
+        let body = if method == "PUT" { "v" } else { "" };
+        assert_eq!(
+            request_with(&client, port, method, path, header, body).await.0,
+            status,
+            "{method} {path}"
+        );
     }
     client.stop("TERM", &mut node).await;
 

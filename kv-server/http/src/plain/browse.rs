@@ -200,10 +200,14 @@ async fn keys(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply
     let from = parameters.take("from");
     let part = parameters.take("contains").filter(|part| !part.is_empty());
     let limit = limit(&mut parameters)?;
-    let (is_counted, has_folders) =
-        (parameters.take("count").is_some(), parameters.take("folders").is_some());
-    let is_readable_only = parameters.take("readable").is_some();
+    let is_counted = parameters.take_flag("count")?;
+    let has_folders = parameters.take_flag("folders")?;
+    let is_readable_only = parameters.take_flag("readable")?;
     parameters.finish()?;
+    if part.is_some() && (has_folders || is_counted) {
+        return Err("`contains` cannot be combined with `folders` or `count`".to_owned().into());
+    }
+
     let all = keys.clone();
     if let Some(from) = from {
         keys.from = from.max(keys.from);
@@ -404,7 +408,7 @@ async fn leases(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpRep
         None => 0,
     };
     let limit = limit(&mut parameters)?;
-    let is_readable_only = parameters.take("readable").is_some();
+    let is_readable_only = parameters.take_flag("readable")?;
     parameters.finish()?;
     let request = LeasesRequest { from, limit, keys: true, consistency: Consistency::Linearizable };
     let page = if limiting_rights(gateway, is_readable_only).await?.reads_all() {

@@ -84,35 +84,35 @@ pub(super) async fn serve(
     body: Result<Bytes, Unread>,
     account: &Account,
 ) -> Result<HttpReply, String> {
-    let prefix = text(&mut parameters, "prefix").unwrap_or_else(|| "flows".to_owned());
+    let prefix = parameters.take_text("prefix")?.unwrap_or_else(|| "flows".to_owned());
     let client = gateway.node.client(gateway.context());
     let flows = client.map(|client| Flows::with(&client, Settings { prefix, ..Settings::default() }));
     let (Some(target), Some(flows)) = (Target::of(parts.uri.path()), flows) else {
         return Ok(error(StatusCode::NOT_FOUND, "no_such_path", "this store has no flows"));
     };
-    let id = |id| String::from_utf8_lossy(&decode(id)).into_owned();
+    let id = |id| String::from_utf8(decode(id).into()).map_err(|_| "the id is not text in UTF-8");
     match target {
         Target::All if parts.method == Method::DELETE => cancel_all(gateway, flows, parameters).await,
         Target::All => list(gateway, &flows, parameters).await,
         Target::One(name) if parts.method == Method::PUT => {
-            start(gateway, flows, id(name), parameters, body, account).await
+            start(gateway, flows, id(name)?, parameters, body, account).await
         }
         Target::One(name) => {
             parameters.finish()?;
-            Ok(match find(&flows, &id(name)).await {
+            Ok(match find(&flows, &id(name)?).await {
                 Ok((flow, steps)) => object(StatusCode::OK, &flow, &steps),
                 Err(missing) => *missing,
             })
         }
-        Target::Result(name) => result(gateway, &flows, &id(name), parameters).await,
+        Target::Result(name) => result(gateway, &flows, &id(name)?, parameters).await,
         Target::Cancel(name) => {
-            let (id, reason) = (id(name), reason(&mut parameters));
+            let (id, reason) = (id(name)?, reason(&mut parameters)?);
             parameters.finish()?;
             Ok(cancel(gateway, &flows, &id, &reason).await)
         }
         Target::Retry(name) => {
             parameters.finish()?;
-            let id = id(name);
+            let id = id(name)?;
             let retried = {
                 let id = id.clone();
                 gateway.settle(async move { flows.retry(&id).await }).await
@@ -122,26 +122,22 @@ pub(super) async fn serve(
     }
 }
 
-fn text(parameters: &mut Parameters, name: &str) -> Option<String> {
-    parameters.take(name).map(|value| String::from_utf8_lossy(&value).into_owned())
-}
-
-fn reason(parameters: &mut Parameters) -> String {
-    text(parameters, "reason").unwrap_or_else(|| "an operator cancelled the flow".to_owned())
+fn reason(parameters: &mut Parameters) -> Result<String, String> {
+    Ok(parameters.take_text("reason")?.unwrap_or_else(|| "an operator cancelled the flow".to_owned()))
 }
 
 /// Takes the parameters that select flows. Returns whether there are any.
 fn filter(gateway: &Gateway, parameters: &mut Parameters) -> Result<(FlowFilter, bool), String> {
     let mut filter = FlowFilter::default();
-    while let Some(state) = text(parameters, "state") {
+    while let Some(state) = parameters.take_text("state")? {
         filter.states.insert(state.parse()?);
     }
     let now_ms = gateway.runtime.wall_ms();
     let before = |age: Duration| now_ms.saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-    filter.kind = text(parameters, "kind");
+    filter.kind = parameters.take_text("kind")?;
     filter.since_ms = parameters.take_time("newer_than")?.map(before);
     filter.until_ms = parameters.take_time("older_than")?.map(before);
-    filter.text = text(parameters, "text");
+    filter.text = parameters.take_text("text")?;
     let is_given = filter != FlowFilter::default();
     Ok((filter, is_given))
 }
@@ -153,11 +149,11 @@ async fn list(
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
     let (mut filter, _) = filter(gateway, &mut parameters)?;
-    if parameters.take("all").is_some() && filter.states.is_empty() {
+    if parameters.take_flag("all")? && filter.states.is_empty() {
         filter.states = FlowStatus::ALL.into();
     }
     let limit = given_limit(&mut parameters)?;
-    let from = text(&mut parameters, "from").map(|place| place.parse()).transpose()?;
+    let from = parameters.take_text("from")?.map(|place| place.parse()).transpose()?;
     parameters.finish()?;
     if limit.is_some() || from.is_some() {
         return Ok(page(flows, filter, from, limit.unwrap_or(LIMIT_DEFAULT)).await);
@@ -249,7 +245,7 @@ async fn start(
     body: Result<Bytes, Unread>,
     account: &Account,
 ) -> Result<HttpReply, String> {
-    let kind = text(&mut parameters, "kind");
+    let kind = parameters.take_text("kind")?;
     let kind = kind.ok_or_else(|| format!("`kind` is missing, as in /flows/{id}?kind=order/1"))?;
     parameters.finish()?;
     let input = match body {
@@ -313,9 +309,10 @@ async fn cancel_all(
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
     let (filter, is_given) = filter(gateway, &mut parameters)?;
-    let reason = reason(&mut parameters);
+    let reason = reason(&mut parameters)?;
     parameters.finish()?;
-    if !is_given {
+    // Every flow contains the empty text, which is most likely a variable that is not set.
+    if !is_given || filter.text.as_deref() == Some("") {
         return Err("select the flows, as in /flows?kind=order/1".to_owned());
     }
     let found = async {

@@ -32,15 +32,16 @@ pub(super) async fn watch(
     parts: &Parts,
     mut parameters: Parameters,
 ) -> Result<HttpReply, String> {
-    // A client that connects again sends the id of the last event that it got.
-    let last = parts.headers.get("last-event-id").map(|id| Bytes::copy_from_slice(id.as_bytes()));
-    let given = parameters.take("after");
+    let given = parameters.take("after").map(|id| position(&id)).transpose()?;
     parameters.finish()?;
-    let after = last.filter(|id| !id.is_empty()).or(given).map(|id| {
-        let id = String::from_utf8_lossy(&id);
-        event_id::parse(&id).ok_or_else(|| format!("`{id}` is neither a revision nor the id of an event"))
-    });
-    let after = after.transpose()?;
+    // A client that connects again repeats its URL, and adds the id of the last event that it got.
+    let mut ids = parts.headers.get_all("last-event-id").iter().filter(|id| !id.is_empty());
+    let last = ids.next().map(|id| position(id.as_bytes())).transpose()?;
+    if ids.next().is_some() {
+        return Err("the header last-event-id is given twice".to_owned());
+    }
+    let after = last.or(given);
+
     let keys = KeyRange::of_prefix(prefix);
     let Some(permit) = gateway.reserve_watch(&keys) else {
         return Ok(error(StatusCode::SERVICE_UNAVAILABLE, "busy", "too many watches; try again later"));
@@ -66,6 +67,12 @@ pub(super) async fn watch(
         Some((chunk.map(Frame::data).map_err(io::Error::other), events))
     });
     Ok(reply::unbuffered(reply::frames(Type::Events, fragments(gateway.answer_memory(), chunks))))
+}
+
+/// Parses the place after which a watch begins.
+fn position(id: &[u8]) -> Result<At, String> {
+    let id = String::from_utf8_lossy(id);
+    event_id::parse(&id).ok_or_else(|| format!("`{id}` is neither a revision nor the id of an event"))
 }
 
 /// Subscribes to the changes after a revision, and returns the id of the cluster too.

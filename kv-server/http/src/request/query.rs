@@ -6,9 +6,9 @@ use bytes::Bytes;
 use kv_client::period;
 use percent_encoding::percent_decode_str;
 
-/// Parameters after the `?` of a request.
+/// Parameters after the `?` of a request. One without `=` has no value.
 #[derive(Debug)]
-pub(crate) struct Parameters(Vec<(Bytes, Bytes)>);
+pub(crate) struct Parameters(Vec<(Bytes, Option<Bytes>)>);
 
 /// Returns the bytes that a part of a path stands for.
 pub(crate) fn decode(text: &str) -> Bytes {
@@ -24,9 +24,9 @@ fn decode_parameter(text: &str) -> Bytes {
 impl Parameters {
     pub(crate) fn new(query: Option<&str>) -> Self {
         let pairs = query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-        let pair = |pair: &str| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            (decode_parameter(name), decode_parameter(value))
+        let pair = |pair: &str| match pair.split_once('=') {
+            Some((name, value)) => (decode_parameter(name), Some(decode_parameter(value))),
+            None => (decode_parameter(pair), None),
         };
         Self(pairs.map(pair).collect())
     }
@@ -34,13 +34,33 @@ impl Parameters {
     /// Removes a parameter and returns its value.
     pub(crate) fn take(&mut self, name: &str) -> Option<Bytes> {
         let index = self.0.iter().position(|(given, _)| *given == name)?;
-        Some(self.0.remove(index).1)
+        Some(self.0.remove(index).1.unwrap_or_default())
     }
 
     /// Removes a parameter if its value is `word`. Returns whether it did.
     pub(crate) fn take_word(&mut self, name: &str, word: &str) -> bool {
-        let index = self.0.iter().position(|(given, value)| *given == name && *value == word);
+        let is_word = |value: &Bytes| *value == word;
+        let index =
+            self.0.iter().position(|(given, value)| *given == name && value.as_ref().is_some_and(is_word));
         index.map(|index| self.0.remove(index)).is_some()
+    }
+
+    /// As [`Parameters::take`], for a flag. Its name alone sets it.
+    pub(crate) fn take_flag(&mut self, name: &str) -> Result<bool, String> {
+        let Some(index) = self.0.iter().position(|(given, _)| *given == name) else { return Ok(false) };
+        let Some(value) = self.0.remove(index).1 else { return Ok(true) };
+        match value.to_ascii_lowercase().as_slice() {
+            b"true" | b"1" | b"yes" | b"on" => Ok(true),
+            b"false" | b"0" | b"no" | b"off" => Ok(false),
+            // An empty value may mean either: a variable that is not set, or a library's spelling of the name alone.
+            _ => Err(format!("`{name}={}`: give true or false", String::from_utf8_lossy(&value))),
+        }
+    }
+
+    /// As [`Parameters::take`], for text.
+    pub(crate) fn take_text(&mut self, name: &str) -> Result<Option<String>, String> {
+        let text = self.take(name).map(|value| String::from_utf8(value.into())).transpose();
+        text.map_err(|_| format!("`{name}` is not text in UTF-8"))
     }
 
     /// As [`Parameters::take`], for a revision.
@@ -93,7 +113,7 @@ mod tests {
         assert_eq!(decode("a+b%20c"), "a+b c", "a path has no such rule");
         assert_eq!(parameters.take_revision("rev"), Ok(Some(7)));
         assert_eq!(parameters.take_revision("after"), Ok(None));
-        assert_eq!(parameters.take("stale").unwrap(), "");
+        assert_eq!(parameters.take_flag("stale"), Ok(true));
         assert!(Parameters::new(Some("ttl=1s")).finish().unwrap_err().contains("`ttl`"));
         assert_eq!(parameters.take_time("ttl"), Ok(Some(Duration::from_secs(90))));
         assert_eq!(parameters.finish(), Ok(()));

@@ -197,9 +197,14 @@ fn bad_requests_get_one_sentence_and_have_no_effect() {
             ("GET", "/kv/a?rev=x", 400, "`rev=x`"),
             ("GET", "/kv/a?rev=99", 400, "revision 99 does not exist yet"),
             ("GET", "/kv", 404, "does not serve /kv"),
+            ("GET", "/kv/a?stale=", 400, "`stale=`: give true or false"),
+            ("GET", "/kv/a?stale&stale=false", 400, "given twice"),
+            ("PUT", "/kv/a?ttl=1h&ttl=none", 400, "given twice"),
+            ("GET", "/keys?contains=a&folders", 400, "cannot be combined"),
+            ("POST", "/resolve/kv1-x?dry_run", 400, "`dry_run` is not a parameter"),
             ("GET", "/watch/a?rev=1", 400, "`rev` is not a parameter"),
         ] {
-            let answer = port.plain(method, path, "x").await;
+            let answer = port.plain(method, path, if method == "PUT" { "x" } else { "" }).await;
             let status_found = answer.status.as_u16();
             assert!(
                 status_found == status && answer.text().contains(part),
@@ -208,6 +213,77 @@ fn bad_requests_get_one_sentence_and_have_no_effect() {
             );
         }
         assert!(port.items("").await.is_empty());
+    });
+}
+
+#[test]
+fn a_flag_can_be_false() {
+    on_port(async |port: Port| {
+        port.put("a/b", "1").await;
+        let page = port.plain("GET", "/keys?count=false&folders=0", "").await.json();
+        assert_eq!((page.get("count"), page.get("folders")), (None, None));
+
+        for (query, is_stale) in
+            [("stale", true), ("stale=True", true), ("stale=false", false), ("stale=0", false)]
+        {
+            let read = port.plain("GET", &format!("/kv/a/b?{query}"), "").await;
+            assert_eq!((read.text(), !read.header("kv-age-ms").is_empty()), ("1", is_stale), "{query}");
+        }
+    });
+}
+
+#[test]
+fn a_header_or_a_body_that_cannot_be_honored_is_refused() {
+    on_port(async |port: Port| {
+        port.put("a", "1").await;
+        let date = "Sat, 01 Jan 2000 00:00:00 GMT";
+        for (method, path, header, status) in [
+            ("PUT", "/kv/a", ("if-unmodified-since", date), 400),
+            ("DELETE", "/kv/a", ("if-modified-since", date), 400),
+            ("PUT", "/kv/a", ("content-range", "bytes 0-0/9"), 400),
+            ("DELETE", "/kv/a", ("range", "bytes=0-0"), 400),
+            ("PUT", "/kv/a", ("content-encoding", "gzip"), 415),
+            ("POST", "/kv/a?increment=1", ("x-http-method-override", "DELETE"), 400),
+            ("POST", "/kv/a?increment=1", ("idempotency-key", "7"), 400),
+            ("PUT", "/kv/a", ("kv-lease", "1f"), 400),
+            ("PUT", "/flows/a?kind=b/1", ("if-none-match", "*"), 400),
+            ("GET", "/kv/", ("if-match", "\"2\""), 400),
+            ("GET", "/livez", ("if-match", "\"2\""), 400),
+            // Caches add these.
+            ("GET", "/kv/a", ("if-modified-since", date), 200),
+            ("GET", "/keys", ("if-none-match", "\"proxy\""), 200),
+            ("GET", "/", ("range", "bytes=0-"), 200),
+        ] {
+            let answer = port.client().await.send(method, path, &[header], "").await;
+            assert_eq!(answer.status, status, "{method} {path} {header:?}: {}", answer.text());
+        }
+        for (method, path) in [("POST", "/kv/a?increment=1"), ("DELETE", "/kv/a"), ("GET", "/kv/a")] {
+            assert_eq!(port.plain(method, path, "max=1").await.json()["error"], "bad_body", "{method}");
+        }
+        assert_eq!(port.plain("GET", "/kv/a", "{}").await.header("etag"), "\"11\"", "nothing was written");
+    });
+}
+
+#[test]
+fn a_part_of_a_value_can_be_read() {
+    on_port(async |port: Port| {
+        port.put("a", "abcdef").await;
+        for (range, tag, status, part) in [
+            ("bytes=1-2", "\"11\"", 206, Some(("bc", "bytes 1-2/6"))),
+            ("bytes=4-", "\"11\"", 206, Some(("ef", "bytes 4-5/6"))),
+            ("bytes=4-99", "\"11\"", 206, Some(("ef", "bytes 4-5/6"))),
+            ("bytes=-1", "\"11\"", 206, Some(("f", "bytes 5-5/6"))),
+            ("bytes=1-2", "\"10\"", 200, None),
+            ("bytes=6-", "\"11\"", 416, None),
+            ("bytes=0-1,3-4", "\"11\"", 416, None),
+        ] {
+            let answer =
+                port.client().await.send("GET", "/kv/a", &[("range", range), ("if-range", tag)], "").await;
+            assert_eq!(answer.status, status, "{range} {tag}");
+            if let Some(part) = part {
+                assert_eq!((answer.text(), answer.header("content-range")), part);
+            }
+        }
     });
 }
 
