@@ -34,7 +34,6 @@ use crate::request::guard::Denial;
 use crate::request::headers;
 use crate::request::horizon::Horizon;
 use crate::request::leader;
-use crate::request::query::Parameters;
 use crate::request::reply::{self, Body, COVERED_SIZE_MAX, HttpReply, Type};
 use crate::{etcd, plain};
 
@@ -339,19 +338,13 @@ impl Router {
         {
             return Break(plain::error(unsupported.status, "bad_header", &unsupported.message));
         }
-        let bad_request = |message: String| plain::error(StatusCode::BAD_REQUEST, "bad_request", &message);
         Break(match form {
-            Form::Version => match Parameters::new(parts.uri.query()).finish() {
-                Ok(()) => reply::json(StatusCode::OK, &etcd::version()),
-                Err(message) => bad_request(message),
-            },
+            Form::Version => reply::json(StatusCode::OK, &etcd::version()),
             // A busy port is not a reason to restart the node.
             Form::Health => {
                 upload.discard().await;
                 let _serving = link.serve_guest();
-                Box::pin(health::serve(&self.gateway, path, parts.uri.query()))
-                    .await
-                    .unwrap_or_else(bad_request)
+                Box::pin(health::serve(&self.gateway, path, parts.uri.query())).await
             }
             Form::Page => page::serve(&self.gateway.runtime),
             Form::Misdirected => reply::whole(StatusCode::NOT_FOUND, Type::Text, ONLY_MONITORING),

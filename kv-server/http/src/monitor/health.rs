@@ -8,7 +8,6 @@ use hyper::StatusCode;
 use kv_port::Error;
 
 use crate::request::gateway::Gateway;
-use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply, Type};
 
 /// Returns whether a path belongs to this module.
@@ -17,16 +16,8 @@ pub(crate) fn has(path: &str) -> bool {
 }
 
 /// Serves a request for health or metrics. `query` is the text after the `?`.
-///
-/// # Errors
-/// Fails with the reason if a parameter is wrong.
-pub(crate) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) -> Result<HttpReply, String> {
-    let parameters = Parameters::new(query);
-    if probes::has(path) {
-        return probes::serve(gateway, path, parameters).await;
-    }
-    parameters.finish()?;
-    Ok(metrics(gateway))
+pub(crate) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) -> HttpReply {
+    if probes::has(path) { probes::serve(gateway, path, query).await } else { metrics(gateway) }
 }
 
 /// Returns why the process or its disk does not work.

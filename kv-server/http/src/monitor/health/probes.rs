@@ -1,5 +1,4 @@
-//! `/health`, `/livez` and `/readyz`, with the checks, parameters and answers of etcd 3.6. Unlike etcd, they ignore no
-//! parameter.
+//! `/health`, `/livez` and `/readyz`, with the checks, parameters and answers of etcd 3.6.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -8,11 +7,11 @@ use hyper::StatusCode;
 use kv_client::api::{Consistency, KeyRange, ReadRequest, Wanted};
 use kv_port::RequestContext;
 use kv_port::alarm::Alarm;
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use super::{READ_TIME_MAX, dead, unready};
 use crate::request::gateway::Gateway;
-use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply, Type};
 
 /// One check of `/livez` or `/readyz`.
@@ -27,18 +26,15 @@ enum Check {
     Voter,
 }
 
-const DATA_CORRUPTION: &str = "data_corruption";
-const LINEARIZABLE_READ: &str = "linearizable_read";
-
 /// Checks of each route, under etcd's names.
 const ROUTES: [(&str, &[(&str, Check)]); 2] = [
     ("/livez", &[("serializable_read", Check::Alive)]),
     (
         "/readyz",
         &[
-            (DATA_CORRUPTION, Check::Undamaged),
+            ("data_corruption", Check::Undamaged),
             ("serializable_read", Check::LocalRead),
-            (LINEARIZABLE_READ, Check::ConfirmedRead),
+            ("linearizable_read", Check::ConfirmedRead),
             ("non_learner", Check::Voter),
         ],
     ),
@@ -60,26 +56,18 @@ pub(super) fn has(path: &str) -> bool {
 }
 
 /// Serves a path of this module.
-pub(super) async fn serve(
-    gateway: &Gateway,
-    path: &str,
-    parameters: Parameters,
-) -> Result<HttpReply, String> {
-    let options = Options::of(parameters)?;
+pub(super) async fn serve(gateway: &Gateway, path: &str, query: Option<&str>) -> HttpReply {
+    let query = Query(query.unwrap_or_default());
     let Some(checks) = checks_of(path) else {
-        let problem = unhealthy(gateway, &options).await;
+        let problem = unhealthy(gateway, query).await;
         let status = if problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let body = json!({"health": problem.is_none().to_string(), "reason": problem.unwrap_or_default()});
-        return Ok(reply::json(status, &body));
+        return reply::json(status, &body);
     };
     let is_whole_route = ROUTES.iter().any(|(route, _)| *route == path);
-    if !is_whole_route && checks.iter().any(|(name, _)| options.excludes(name)) {
-        return Err(format!("the parameters exclude the only check of {path}"));
-    }
-
     let mut report = String::new();
     let mut has_failed = false;
-    for (name, check) in checks.iter().filter(|(name, _)| !options.excludes(name)) {
+    for (name, check) in checks.iter().filter(|(name, _)| !(is_whole_route && query.excludes(name))) {
         let problem = check.run(gateway).await;
         has_failed |= problem.is_some();
         // A String never fails.
@@ -88,32 +76,32 @@ pub(super) async fn serve(
             Some(problem) => writeln!(report, "[-]{name} failed: {problem}"),
         };
     }
-    Ok(if has_failed {
+    if has_failed {
         reply::whole(StatusCode::SERVICE_UNAVAILABLE, Type::Text, report + "\n")
-    } else if options.is_verbose {
+    } else if query.values("verbose").next().is_some() {
         reply::whole(StatusCode::OK, Type::Text, report + "ok\n")
     } else {
         reply::whole(StatusCode::OK, Type::Text, "ok\n")
-    })
+    }
 }
 
 /// Returns the reason for which `/health` fails, in the words of etcd.
-async fn unhealthy(gateway: &Gateway, options: &Options) -> Option<String> {
+async fn unhealthy(gateway: &Gateway, query: Query<'_>) -> Option<String> {
     if let Some(stall) = gateway.node.disk_stall() {
         return Some(format!("RANGE ERROR:{stall}"));
     }
     let mut raised = gateway.node.raised_alarms().into_iter().map(|raised| raised.alarm.name());
-    if let Some(name) = raised.find(|name| !options.excludes(name)) {
+    if let Some(name) = raised.find(|name| !query.excludes(name)) {
         return Some(format!("ALARM {name}"));
     }
-    if !options.excludes("NOSPACE") {
+    if !query.excludes("NOSPACE") {
         // A node that cannot tell has no alarm. The checks below say what is wrong with it.
         let alarms = gateway.runtime.timeout(ALARMS_TIME_MAX, gateway.node.alarms()).await;
         if matches!(alarms, Ok(Ok(members)) if !members.is_empty()) {
             return Some("ALARM NOSPACE".to_owned());
         }
     }
-    if options.excludes(LINEARIZABLE_READ) {
+    if query.values("serializable").next().is_some_and(|value| value == "true") {
         let problem = dead(gateway).await.or_else(|| Some(gateway.node.check_data().err()?.to_string()));
         return problem.map(|problem| format!("RANGE ERROR:{problem}"));
     }
@@ -168,43 +156,19 @@ async fn unread_locally(gateway: &Gateway) -> Option<String> {
     }
 }
 
-/// Parameters of a probe. Every route takes all of them, because manifests often change only the path of a probe.
-struct Options {
-    is_verbose: bool,
-    /// Names of the checks and alarms that are skipped.
-    excluded: Vec<String>,
-}
+/// Text after the `?` of a request. As in etcd, unknown parameters and unknown names of checks are ignored.
+#[derive(Clone, Copy)]
+struct Query<'a>(&'a str);
 
-impl Options {
-    fn of(mut parameters: Parameters) -> Result<Self, String> {
-        // Go's `url.Values` writes a name without a value as `verbose=`.
-        let is_verbose = parameters.take_word("verbose", "") || parameters.take_flag("verbose")?;
-
-        let mut excluded = Vec::new();
-        while let Some(name) = parameters.take_text("exclude")? {
-            let is_check = ROUTES.iter().flat_map(|(_, checks)| *checks).any(|(check, _)| *check == name);
-            let is_alarm = [Alarm::NoSpace, Alarm::Corrupt].iter().any(|alarm| alarm.name() == name);
-            if !is_check && !is_alarm && !name.is_empty() {
-                return Err(format!(
-                    "`exclude={name}`: give NOSPACE, CORRUPT, or a check that /readyz?verbose lists"
-                ));
-            }
-            // The check and the alarm are the same.
-            if name == DATA_CORRUPTION || name == Alarm::Corrupt.name() {
-                excluded.extend([DATA_CORRUPTION, Alarm::Corrupt.name()].map(String::from));
-            }
-            excluded.push(name);
-        }
-        if parameters.take_flag("serializable")? {
-            excluded.push(LINEARIZABLE_READ.to_owned());
-        }
-
-        parameters.finish()?;
-        Ok(Self { is_verbose, excluded })
+impl Query<'_> {
+    fn values(self, wanted: &str) -> impl Iterator<Item = String> {
+        let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let named = pairs.filter(move |(name, _)| *name == wanted);
+        named.map(|(_, value)| percent_decode_str(value).decode_utf8_lossy().into_owned())
     }
 
-    fn excludes(&self, name: &str) -> bool {
-        self.excluded.iter().any(|excluded| excluded == name)
+    fn excludes(self, name: &str) -> bool {
+        self.values("exclude").any(|excluded| excluded == name)
     }
 }
 
