@@ -105,8 +105,9 @@ impl Measures {
     ) -> Self {
         let methods = peer.method_metrics();
         let open = |name: &str| methods.get(name).map_or(0, |(method, _)| method.in_flight);
-        let (revision_oldest, applied) =
-            node.look(|rows, applied| (compaction::oldest(rows).unwrap_or(rows.span().oldest), *applied));
+        let (revision_oldest, applied) = node.look(|rows, applied| {
+            (compaction::oldest(rows).unwrap_or_else(|_| rows.span().oldest), *applied)
+        });
         let status = readiness::reported_status(node);
         let mut members = node.member_traffic();
         // A new member has its series before the first sample.

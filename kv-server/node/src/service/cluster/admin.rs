@@ -238,7 +238,7 @@ fn milliseconds(duration: std::time::Duration) -> u64 {
 /// time of the next one in milliseconds, which is 0 if there is none.
 fn history_counters(running: &Running) -> [(String, u64); 2] {
     let (oldest, time_ms) = running.node.look(|rows, _| {
-        let oldest = compaction::oldest(rows).unwrap_or(rows.span().oldest);
+        let oldest = compaction::oldest(rows).unwrap_or_else(|_| rows.span().oldest);
         let mut next = None;
         rows.each_change(oldest, &mut |key, version| {
             next = Some((Bytes::copy_from_slice(key), *version));
