@@ -1,6 +1,7 @@
 """A cluster with users, but without a key (docs/reference/security.md)."""
 
 import urllib.request
+from functools import partial
 
 import pytest
 from rig import PATIENCE, Cluster, Rig, eventually
@@ -16,8 +17,8 @@ def test_users_keep_kv_client_out_and_health_checks_work(rig: Rig) -> None:
 
     urllib.request.urlopen(f"{cluster.url(1)}/v3/auth/enable", b"{}", PATIENCE).close()
     for address in cluster.addresses.values():
-        read = ("get", "a", f"--endpoints={address}")
-        eventually("a closed port", lambda read=read: cluster.kv(*read, code=7, says="--members-only=false"))
+        read = partial(cluster.kv, "get", "a", f"--endpoints={address}", code=7, says="--members-only=false")
+        eventually("a closed port", read)
     cluster.kv("wait", says="ready at revision")
     cluster.kv("health", "--member")
     assert not eventually("a healthy cluster", lambda: cluster.kv("status", "--check")).says("UDP stays open")
