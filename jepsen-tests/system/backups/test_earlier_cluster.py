@@ -58,3 +58,21 @@ def test_a_target_that_fails_holds_a_first_start_back_until_it_works(rig: Rig) -
     waits(cluster, "cannot look for backups")
     target.unlink()
     back_up(cluster.up())
+
+
+def test_the_volume_of_an_earlier_cluster_is_refused(rig: Rig) -> None:
+    cluster = with_backups(rig, 1)
+    cluster.options["evidence-dir"] = rig.folder / "evidence"
+    back_up(cluster.up())
+    cluster.stop()
+    volume = cluster.data(1).rename(rig.folder / "unmounted")
+    waits(cluster, "was a member of cluster")
+    rig.run(rig.kv_server, "start-over", cluster.data(1))
+    cluster.up().kv("put", "key", "newer")
+    eventually("a record of the new cluster", lambda: (rig.folder / "evidence/node-1").read_text().count("\n") == 2)
+
+    cluster.wipe()
+    volume.rename(cluster.data(1))
+    rig.run(*cluster.command(1), code=7, says="has been a member of cluster")
+    (rig.folder / "evidence/node-1").unlink()
+    cluster.up().kv("get", "key", says="value")

@@ -37,6 +37,7 @@ pub use self::advice::{Advice, Notice};
 use self::ending::Ending;
 pub use self::evidence::Evidence;
 pub use self::setup::{StartupConfig, Surroundings};
+use crate::folder::Occupant;
 use crate::server::{Options, Server, StartError};
 
 /// End of a process that no signal has asked for.
@@ -68,6 +69,14 @@ pub enum AfterDamage {
 }
 
 impl StartupConfig {
+    /// Returns why the node must not start, if its evidence shows that an outdated volume is back.
+    pub fn outdated_data(&self) -> Option<String> {
+        let evidence = self.evidence.as_ref()?;
+        // The start reports a data directory that cannot be read.
+        let Ok(Occupant::Member(cluster)) = self.folder.occupant() else { return None };
+        evidence.refusal(cluster)
+    }
+
     /// Starts the node.
     ///
     /// # Errors

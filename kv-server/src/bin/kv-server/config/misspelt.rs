@@ -31,6 +31,7 @@ const PROTECTIONS: &[Protection] = protections! {
     http_client_ca: ["clientca", "httpca", "tlsclientca", "httptlsca", "httptlsclientca"],
     audit_file: ["auditlog"],
     quota_file: [],
+    evidence_dir: [],
     backup_to: [],
     backup_key_file: [],
     cluster_token: [],

@@ -187,13 +187,16 @@ async fn run_node(
         server,
         options,
         folder: data_folder::at(&data),
-        evidence: evidence_dir.map(|directory| Evidence::new(&directory, id)),
+        evidence: evidence_dir.map(|directory| Evidence::new(&directory, id, &data)),
         standing,
         replace_lost,
         rebuild,
         is_etcd: launch.etcd.is_some(),
         allows_etcd_rollback: allow_etcd_rollback,
     };
+    if let Some(reason) = startup.outdated_data() {
+        return Err(Exit::Foreign(reason));
+    }
     drop(launch.reserved);
     let answer_during_repair = async {
         startup.options.repairing.notified().await;
