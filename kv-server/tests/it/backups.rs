@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_backup::{ArtifactWriter, Heading, Keep, Kind, Memory, Position, Record, Until, prove};
 use kv_client::api::{KvPastClient, PastReply, PastRequest, Point};
+use kv_port::{Node as _, RequestContext};
 use kv_server::backup::Schedule;
 use raft_node::machine::HistoryLimits;
 
@@ -108,6 +109,11 @@ fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
             clock.sleep(Duration::from_secs(6)).await;
         }
         assert!(ask(Point::TimeMs(1)).await.unwrap_err().contains("the backups begin at revision"));
+
+        cluster.port(2).compact(RequestContext::port(), state(&client).await.0).await.unwrap();
+        for point in [revision, time] {
+            assert!(ask(point).await.unwrap_err().contains("is compacted"), "{point:?}");
+        }
     });
 }
 

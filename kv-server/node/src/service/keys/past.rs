@@ -48,9 +48,19 @@ pub(in crate::service) async fn read_past(
     let Some(backups) = backups.get() else {
         return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
     };
+    let compacted = running.compacted();
+    let hidden = || {
+        let advice = "restore the backups into another cluster to read it";
+        PastReply::Unreachable(format!("the history before revision {compacted} is compacted: {advice}"))
+    };
+    if revision.is_some_and(|revision| revision < compacted) {
+        return Ok(hidden());
+    }
     let question = Question { request, oldest, replaced_at: running.follow.relations().replaced_at };
     Ok(match backups.lookups.page(&question, deadline.min(runtime.now() + WAIT_MAX)).await {
         PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
+        // Only the backups knew the revision of this time.
+        PastReply::Page(page) if page.revision < compacted => hidden(),
         reply => reply,
     })
 }
