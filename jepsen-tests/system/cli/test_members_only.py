@@ -4,7 +4,7 @@ import urllib.request
 from functools import partial
 
 import pytest
-from rig import PATIENCE, Cluster, Rig, eventually
+from rig import PATIENCE, Cluster, Rig, eventually, tools
 
 
 @pytest.mark.gate
@@ -22,3 +22,18 @@ def test_users_keep_kv_client_out_and_health_checks_work(rig: Rig) -> None:
     cluster.kv("wait", says="ready at revision")
     cluster.kv("health", "--member")
     assert not eventually("a healthy cluster", lambda: cluster.kv("status", "--check")).says("UDP stays open")
+
+
+@pytest.mark.gate
+def test_an_open_watch_gets_no_write_from_after_auth_enable(rig: Rig) -> None:
+    cluster = Cluster(rig, 1, options={"members-only": None}).up()
+    cluster.kv("user", "add", "root", "--password-file=-", stdin=b"secret")
+    cluster.kv("user", "grant-role", "root", "root")
+    watch = rig.start("watch", rig.kv_client, "watch", "", f"--endpoints={cluster.endpoints}")
+    watch.wait_for_output("watching changes")
+
+    root = (tools.etcdctl(), f"--endpoints={cluster.url(1)}")
+    rig.run(*root, "auth", "enable")
+    rig.run(*root, "--user=root:secret", "put", "key", "classified")
+    watch.wait(7)
+    assert "classified" not in watch.output

@@ -120,6 +120,23 @@ fn a_user_with_a_key_is_limited_before_and_after_authentication() {
 }
 
 #[test]
+fn deleting_a_user_does_not_give_its_certificate_all_rights() {
+    simulate(65, 1, with_key, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
+        cluster.server(1).tell_port_guarded();
+        let root = cluster.library();
+        add_with_key(&root, "alice", "a", 1).await;
+        let delete = || AuthChange::DeleteUser("alice".to_owned());
+        let refusal = root.change_auth(delete()).await.unwrap_err();
+        assert!(refusal.to_string().contains("would get all rights"), "{refusal}");
+
+        enable(&root).await;
+        change(&root, delete()).await;
+        assert!(root.acting_for(user("alice")).get("b").await.is_err());
+    });
+}
+
+#[test]
 fn a_new_key_works_at_once_on_every_node() {
     simulate(63, 3, with_key, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login, Operation as Step,
-    OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
+    AuthChange, Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login,
+    Operation as Step, OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
 use kv_port::Error;
 use raft_node::Node;
@@ -194,6 +194,28 @@ impl Access {
 pub(crate) async fn catch_up(node: &Node<KvMachine>, deadline: Instant) -> Result<(), KvError> {
     let read = node.read_versions(outcome::Consistency::Linearizable, deadline, |_| Ok(())).await;
     read.map(drop).map_err(|error| refusal::of_read(error, node))
+}
+
+impl super::AdmissionState {
+    /// Checks that a change does not lift the limits of a certificate. While authentication is off, only its user's key upholds them.
+    pub(super) fn check_limits_stay(
+        &self,
+        running: &Running,
+        operation: &Operation<'_>,
+    ) -> Result<(), KvError> {
+        let name = match operation {
+            Operation::AuthChange(AuthChange::DeleteUser(name)) => name,
+            Operation::AuthChange(AuthChange::SetKey { name, key }) if key.is_empty() => name,
+            _ => return Ok(()),
+        };
+        let may_have_certificate = self.guarded_port.get().is_some();
+        if may_have_certificate && !running.requires_users() && running.limits(&Caller::User(name.clone())) {
+            let reason = "authentication is off, so a certificate with this user's name would get all rights: run \
+                          `kv-client auth enable` first, or revoke the user's roles instead";
+            return Err(KvError::Denied { reason: reason.to_owned() });
+        }
+        Ok(())
+    }
 }
 
 impl Running {

@@ -96,6 +96,7 @@ impl Service {
         };
         let decided = decided.and_then(|(running, access)| {
             self.check_port(origin, &operation)?;
+            self.admission.check_limits_stay(running, &operation)?;
             running.check_standby(&operation)?;
             running.check_majority(&operation)?;
             Ok((running, access))
@@ -146,6 +147,7 @@ impl Service {
             running,
             method,
             is_remote_write,
+            is_keyless_read: AdmissionState::is_keyless_read(origin, &operation),
             arrival,
             address,
             access,
@@ -271,6 +273,8 @@ pub(crate) struct Admitted<'a> {
     method: &'static str,
     /// True for a write of keys that has come over UDP.
     is_remote_write: bool,
+    /// True for a read that has come over UDP without a key.
+    is_keyless_read: bool,
     pub(in crate::service) arrival: Arrival,
     pub(in crate::service) address: SocketAddr,
     pub(in crate::service) access: Access,
@@ -316,7 +320,12 @@ impl<'a> Admitted<'a> {
     ) -> Result<T, E> {
         let serving = self.begin();
         let work = self.access.guard(&self.running.node, &self.admission.auth_changed, work);
-        let result = work.instrument(serving.span.clone()).await;
+        let mut result = work.instrument(serving.span.clone()).await;
+        if self.is_keyless_read
+            && let Err(error) = self.admission.check_still_open(self.running)
+        {
+            result = Err(error.into());
+        }
         if let Some(audit) = self.end(serving, result.as_ref().map(summarize)) {
             audit.await?;
         }

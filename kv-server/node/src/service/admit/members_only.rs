@@ -16,6 +16,8 @@ use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;
 
 use super::AdmissionState;
+use super::operation::Operation;
+use super::origin::Origin;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::service::Running;
 
@@ -88,6 +90,22 @@ impl AdmissionState {
             reason += &format!(". Clients need credentials, and UDP has none without a key: {WAYS_OUT}");
         }
         Err(KvError::Denied { reason })
+    }
+
+    /// Returns whether this is a read of a client that the UDP port refuses once authentication is on.
+    pub(super) fn is_keyless_read(origin: Origin<'_>, operation: &Operation<'_>) -> bool {
+        let Origin::Call(ctx) = origin else { return false };
+        operation.is_read() && ctx.identity == Identity::None && !is_member(ctx)
+    }
+
+    /// Checks that such a read may still be answered. It may have waited while authentication was turned on.
+    pub(super) fn check_still_open(&self, running: &Running) -> Result<(), KvError> {
+        if self.refuses_keyless(Some(running)) {
+            let reason =
+                format!("authentication is on now, so this UDP port is for members only: {WAYS_OUT}");
+            return Err(KvError::Denied { reason });
+        }
+        Ok(())
     }
 
     /// Checks that the sender of a call is still served once it has turned authentication on.
