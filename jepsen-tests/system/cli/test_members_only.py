@@ -36,4 +36,4 @@ def test_an_open_watch_gets_no_write_from_after_auth_enable(rig: Rig) -> None:
     rig.run(*root, "auth", "enable")
     rig.run(*root, "--user=root:secret", "put", "key", "classified")
     watch.wait(7)
-    assert "classified" not in watch.output
+    assert "classified" not in watch.output()
