@@ -92,7 +92,8 @@ fn measure(site: &Site, sizes: &mut Sizes) {
 
 #[test]
 fn every_table_levels_off_within_a_month() {
-    let days = sweep::pick(30, 366);
+    // A month is compared with the next. The log peaks only on rare days: a new leader skips a purge while a member is down.
+    let days = sweep::pick(60, 366);
     let configure = |config: &mut kv_server::server::ServerConfig| {
         config.node.log = LogRetention { entries: 16, ..config.node.log };
     };
