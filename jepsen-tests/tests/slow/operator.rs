@@ -52,6 +52,12 @@ fn the_cluster_survives_rare_accidents_of_its_operator() {
     }
 }
 
+/// In this seed, the member without an image has followed a later leader than the others elect, and could win an election.
+#[test]
+fn a_member_that_outranks_a_majority_of_images_gives_way() {
+    passes_with(75, &["puts images back on [1, 0]", "2: this data has committed writes"]);
+}
+
 /// In this seed, the leader stops after it has made the node a learner, and before it has given it its vote.
 #[test]
 fn a_node_that_adds_itself_completes_an_interrupted_addition() {

@@ -32,6 +32,17 @@ impl LogPosition {
     pub(crate) fn index(self) -> u64 {
         self.2
     }
+
+    /// Returns whether no log with this entry can share a history with a node that has this `committed` entry and `vote`.
+    ///
+    /// If the node has followed no later leader, the one that made the entry has committed it. All later leaders then have it
+    /// too, and make their own entries behind it (Raft paper, section 5.4.3).
+    pub(crate) fn overrules(self, committed: Self, vote: Candidate) -> bool {
+        let leader = |Self(term, node, _): Self| Candidate(term, node);
+        // Entries of term 0 are the initial ones, which no leader has made.
+        let is_own_commit = committed.0 > 0 && vote == leader(committed);
+        is_own_commit && leader(self) > leader(committed) && self.index() <= committed.index()
+    }
 }
 
 impl From<LogId> for LogPosition {
@@ -201,6 +212,17 @@ const MEMBERS_MAX: usize = 64;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_later_leader_that_lacked_a_commit_overrules_it() {
+        let (committed, vote) = (LogPosition(6, 1, 300), Candidate(6, 1));
+        assert!(LogPosition(6, 2, 290).overrules(committed, vote));
+        assert!(LogPosition(7, 1, 300).overrules(committed, vote));
+        assert!(!LogPosition(7, 2, 301).overrules(committed, vote), "the next leader");
+        assert!(!LogPosition(5, 2, 290).overrules(committed, vote), "a member that lags");
+        assert!(!LogPosition(7, 2, 290).overrules(committed, Candidate(8, 1)), "figure 8 of the paper");
+        assert!(!LogPosition(0, 2, 0).overrules(LogPosition::default(), Candidate::default()), "founders");
+    }
 
     fn voters(since: u64, ids: &[u64]) -> Voters {
         let members = ids.iter().map(|id| Voter(*id, u128::from(*id), String::new())).collect();

@@ -40,6 +40,7 @@ impl Lifecycle {
             || self.contradicts(info.witness)
             || info.last_entry.is_some_and(|theirs| self.has_namesake(theirs))
             || info.last_entry.is_some_and(|theirs| self.has_forgotten(theirs.position))
+            || info.last_entry.is_some_and(|theirs| self.is_overruled_by(theirs.position))
             || info.tip.is_some_and(|theirs| self.has_bypassed(theirs))
     }
 
@@ -50,6 +51,13 @@ impl Lifecycle {
         let is_own =
             self.running().and_then(Running::led_term) == Some(theirs.0) && theirs.1 == self.identity().id;
         is_own && theirs > last
+    }
+
+    /// Returns whether `theirs` comes from a later leader that lacked an entry which is committed here. It could win an election.
+    fn is_overruled_by(&self, theirs: LogPosition) -> bool {
+        // The vote is read last, because the proof needs one that is at least as new as the commit.
+        let committed = self.witness().position;
+        theirs.overrules(committed, self.progress().vote)
     }
 
     /// Returns whether this state has reached the index of `theirs` without applying that command. Unlike a witness,
