@@ -69,9 +69,8 @@ def test_a_quorum_yields_if_it_has_only_renewed_a_lease(cluster: Cluster, rig: R
 
 @pytest.mark.release("5e8baa8")
 @pytest.mark.parametrize("earlier", [[1], [1, 2], [3]])
-def test_all_choose_the_same_survivor_beside_an_earlier_version(
-    cluster: Cluster, rig: Rig, released: Path, earlier: list[int]
-) -> None:
+def test_all_choose_the_same_survivor_beside_an_earlier_version(rig: Rig, released: Path, earlier: list[int]) -> None:
+    cluster = Cluster(rig, options={"format-level-max": 10}).up()
     cluster.programs = released
     for node in {1, 2}.intersection(earlier):
         cluster.stop(node)

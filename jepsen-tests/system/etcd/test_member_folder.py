@@ -65,7 +65,7 @@ def test_a_restore_that_an_earlier_version_has_ignored_is_not_served(rig: Rig, n
     # Those versions kept no such record.
     (node.data(1) / "MEMBER-MARK").unlink()
 
-    _, keeping = printed_commands(node, "the node's own data has the newest writes")
+    keeping, _ = printed_commands(node, "the node's own data has the newest writes")
     type_in_shell(rig, keeping)
     node.up().ctl("get", "key").expect(says="later")
 
@@ -130,7 +130,7 @@ def test_a_member_folder_that_is_put_back_leads_to_its_data(rig: Rig, node: Etcd
     shutil.rmtree(node.data(1) / "member")
     (rig.folder / f"member.{restores}").rename(node.data(1) / "member")
 
-    going_back, _ = printed_commands(node, f"stands for the data that is now in set-aside-{restores}")
+    _, going_back = printed_commands(node, f"stands for the data that is now in set-aside-{restores}")
     type_in_shell(rig, going_back.replace("--id N --members LIST", f"--id 1 --members 1={node.addresses[1]}"))
     node.up().ctl("get", "key").expect(says=f"before restore {restores}")
 
