@@ -109,3 +109,26 @@ def test_an_old_majority_does_not_replace_the_recovered_member(rig: Rig) -> None
     successor = cluster.processes[1].wait_for_output("backups of cluster ([0-9a-f]+)")[1]
     shutil.rmtree(rig.folder / "backups" / successor)
     cluster.processes[1].wait_for_output("this member is rebuilt")
+
+
+def test_old_volumes_give_way_to_a_restored_member_without_a_quorum(rig: Rig, cluster: Cluster) -> None:
+    cluster.kv("put", "key", "old")
+    cluster.kv("snapshot", "save", "snapshot")
+    cluster.stop()
+    for node in cluster.ids:
+        cluster.data(node).rename(rig.folder / f"volume{node}")
+        member = [f"--id={node}", f"--members={cluster.settings(node)['members']}", "--data", cluster.data(node)]
+        rig.run(rig.kv_server, "restore", "snapshot", *member)
+    cluster.up().kv("put", "key", "new")
+    cluster.stop()
+
+    cluster.wipe(2, 3)
+    cluster.start(1)
+    cluster.processes[1].wait_for_output("no leader")
+    for node in (2, 3):
+        (rig.folder / f"volume{node}").rename(cluster.data(node))
+    cluster.start(2, 3)
+    # The other one then has no quorum, whether it has stopped yet or not.
+    eventually("an old member stops", lambda: any(cluster.processes[node].poll() == 7 for node in (2, 3)))
+    old = [cluster.processes.pop(node) for node in (2, 3)]
+    assert any("a restore has replaced" in process.output() for process in old)

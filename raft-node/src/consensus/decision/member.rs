@@ -205,7 +205,9 @@ fn beside_foreigner(facts: &Facts<'_>, cluster: u128, peer: &Report) -> Option<D
     if has_overtaken(own, speaker) || awaits_contents(own, speaker) {
         return None;
     }
-    if has_overtaken(peer, own) && peer.info.serves && own.info.serves {
+    // A restored cluster with several voters is meant, even if it lacks a quorum because their old volumes are back.
+    let is_meant = peer.info.serves || peer.info.has_writes && !peer.is_sole_voter();
+    if has_overtaken(peer, own) && is_meant && own.info.serves {
         return Some(superseded());
     }
     if loses_to(facts, peer) {
