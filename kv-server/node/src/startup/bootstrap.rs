@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use raft_node::snapshot::on_thread;
+use raft_node::status::Status;
 
 use super::evidence::Evidence;
 use super::setup::StartupConfig;
@@ -22,13 +24,27 @@ pub(super) fn first_objection(startup: &StartupConfig) -> Option<String> {
 
 /// Accompanies the node until it has a cluster, and then records that.
 pub(super) async fn guard(startup: &StartupConfig, server: &Server) {
-    let cluster = tokio::select! {
-        biased;
-        cluster = take_orders(startup, server) => cluster,
-        never = search_backups(startup, server) => never,
+    let hold_back = async {
+        tokio::select! {
+            biased;
+            () = take_orders(startup, server) => {}
+            never = search_backups(startup, server) => never,
+        }
+    };
+    join(record_cluster(startup, server), hold_back).await;
+}
+
+/// Writes the evidence as soon as the node has a cluster, which is an election before its first write.
+async fn record_cluster(startup: &StartupConfig, server: &Server) {
+    let Some(evidence) = startup.evidence.clone() else { return };
+    let cluster = loop {
+        let deadline = startup.runtime.now() + SEARCH_INTERVAL;
+        let status = server.node().wait_for(|status| status.cluster.is_some(), deadline).await;
+        if let Ok(Status { cluster: Some(cluster), .. }) = status {
+            break cluster;
+        }
     };
 
-    let Some(evidence) = startup.evidence.clone() else { return };
     let path = evidence.path.clone();
     // A member must be able to serve beside a full or read-only file system, also right after an update.
     if let Err(error) = on_thread(&startup.runtime, "evidence", async move { evidence.record(cluster) }).await
@@ -42,13 +58,10 @@ pub(super) async fn guard(startup: &StartupConfig, server: &Server) {
     }
 }
 
-/// Passes the orders to start over on to the node. Returns its cluster, once it has one.
-async fn take_orders(startup: &StartupConfig, server: &Server) -> u128 {
+/// Passes the orders to start over on to the node, until it has a cluster.
+async fn take_orders(startup: &StartupConfig, server: &Server) {
     let mut is_told = false;
-    loop {
-        if let Some(cluster) = server.node().status().cluster {
-            return cluster;
-        }
+    while server.node().status().cluster.is_none() {
         // The command reports an order that is not taken.
         if startup.folder.take_start_over().unwrap_or(false) {
             if !std::mem::replace(&mut is_told, true) {
