@@ -72,7 +72,7 @@ class Port:
     def ask(self, method, path, body):
         # The node may have closed a connection that was idle while the browser worked.
         self.connection.close()
-        self.connection.request(method, path, json.dumps(body), self.headers)
+        self.connection.request(method, path, None if body is None else json.dumps(body), self.headers)
         answer = self.connection.getresponse()
         text = answer.read()
         assert answer.status == 200, text
