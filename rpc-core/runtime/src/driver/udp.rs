@@ -42,13 +42,13 @@ impl UdpSocket {
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let socket = bind(address)?;
         socket.set_nonblocking(true)?;
+        let local_addr = canonical(socket.local_addr()?);
+        let socket = Registered::new(socket)?;
         let state = configure(&socket)?;
         // With smaller kernel buffers only more datagrams are lost in bursts, so an error is ignored.
-        let _ = state.set_recv_buffer_size(UdpSockRef::from(&socket), KERNEL_BUFFER_SIZE);
-        let _ = state.set_send_buffer_size(UdpSockRef::from(&socket), KERNEL_BUFFER_SIZE);
-        let local_addr = canonical(socket.local_addr()?);
+        let _ = state.set_recv_buffer_size(UdpSockRef::from(socket.get_ref()), KERNEL_BUFFER_SIZE);
+        let _ = state.set_send_buffer_size(UdpSockRef::from(socket.get_ref()), KERNEL_BUFFER_SIZE);
         let buffers = Mutex::new(vec![0; BATCH_COUNT * BUFFER_SIZE]);
-        let socket = Registered::new(socket)?;
         let state = RwLock::new(state);
         Ok(Self { socket, state, local_addr, is_ipv6: address.is_ipv6(), is_batching: true, buffers })
     }
@@ -80,13 +80,12 @@ impl UdpSocket {
     }
 
     fn send(&self, datagrams: &quinn_udp::Transmit<'_>) -> io::Result<()> {
-        let socket = self.socket.get_ref();
-        let sent = self.state.read().try_send(UdpSockRef::from(socket), datagrams);
+        let sent = self.state.read().try_send(UdpSockRef::from(self.socket.get_ref()), datagrams);
 
         // quinn-udp takes `EINVAL` for a system without GSO and ECN, and turns both off for all destinations, forever. But Linux
         // also returns it for a single one, as behind a blackhole route. A connection whose batches are lost stops them by itself.
         if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidInput)
-            && let Ok(state) = configure(socket)
+            && let Ok(state) = configure(&self.socket)
         {
             *self.state.write() = state;
         }
@@ -204,8 +203,8 @@ impl DatagramSocket for UdpSocket {
 }
 
 /// Sets the options of a socket, and finds out what the kernel supports.
-fn configure(socket: &std::net::UdpSocket) -> io::Result<UdpSocketState> {
-    let state = UdpSocketState::new(UdpSockRef::from(socket))?;
+fn configure(socket: &Registered) -> io::Result<UdpSocketState> {
+    let state = UdpSocketState::new(UdpSockRef::from(socket.get_ref()))?;
     without_timestamps(socket);
     Ok(state)
 }

@@ -41,9 +41,9 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 /// Disables receive timestamps, which quinn-udp 0.6.3 enables and this crate does not use. quinn-udp has a
 /// buffer of 96 bytes for control messages. With timestamps, the kernel returns 112 (IPv4) or 120 bytes
 /// (IPv6) for datagrams received together, so the ECN mark, which comes last, would be cut off.
-pub(crate) fn without_timestamps(socket: &UdpSocket) {
+pub(crate) fn without_timestamps(socket: &Registered) {
     // If this fails, marks may be lost. Senders detect that and stop marking.
-    let _ = setsockopt(socket, ReceiveTimestampns, &false);
+    let _ = setsockopt(socket.get_ref(), ReceiveTimestampns, &false);
 }
 
 /// Socket that is registered with the current tokio runtime.

@@ -36,9 +36,13 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// quinn-udp enables timestamps only on Linux, so this matters only with `--cfg kv_portable`.
-pub(crate) fn without_timestamps(_socket: &UdpSocket) {
+pub(crate) fn without_timestamps(_socket: &Registered) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = nix::sys::socket::setsockopt(_socket, nix::sys::socket::sockopt::ReceiveTimestampns, &false);
+    let _ = nix::sys::socket::setsockopt(
+        _socket.get_ref(),
+        nix::sys::socket::sockopt::ReceiveTimestampns,
+        &false,
+    );
 }
 
 /// Socket that is registered with the current tokio runtime, for both directions.
