@@ -17,8 +17,8 @@ use super::super::{Cluster, ClusterError, status};
 use super::{ProcessCluster, State, cannot};
 use crate::plan::{FaultKind, Who};
 
-/// Parts of the last log line of a node that found damage: at its start, and later.
-const DAMAGED: [&str; 2] = ["start it once more with --rebuild", "damaged"];
+/// Parts of the last log line of a node that found damage: either piece of advice, or the cause itself.
+const DAMAGED: [&str; 3] = ["start it once more with --rebuild", "recover --salvage", "damaged"];
 /// Part of the last log line of a node that could not be rebuilt because the other members did not serve.
 const NOT_REBUILT: &str = "not rebuilt: the other members do not serve";
 
