@@ -1,4 +1,21 @@
-//! Checks of text files that users write: keys, settings and tokens.
+//! Text files that users save or type: keys, settings, tokens and imports.
+
+use std::borrow::Cow;
+
+pub use encoding_rs::Encoding;
+
+/// Bytes that are not valid in their encoding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it is not valid {}: save it as UTF-8", .0.name())]
+pub struct InvalidText(&'static Encoding);
+
+/// Returns the text of a file, without its byte-order mark.
+///
+/// The mark overrides `encoding`, and without either the file is UTF-8.
+pub fn decode<'a>(bytes: &'a [u8], encoding: Option<&'static Encoding>) -> Result<Cow<'a, str>, InvalidText> {
+    let (text, used, has_errors) = encoding.unwrap_or(encoding_rs::UTF_8).decode(bytes);
+    if has_errors { Err(InvalidText(used)) } else { Ok(text) }
+}
 
 /// Returns whether only the user `owner` can read a file with the permissions `mode`, or also its group if
 /// the owner is root.
@@ -39,6 +56,17 @@ mod tests {
         ] {
             assert_eq!(is_private(mode, owner), accepted, "mode {mode:o} of user {owner}");
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_or_the_caller_names_the_encoding() {
+        let latin = Encoding::for_label(b"latin1");
+        for bytes in [&b"\xc3\xa9"[..], b"\xef\xbb\xbf\xc3\xa9", b"\xff\xfe\xe9\0", b"\xfe\xff\0\xe9"] {
+            assert_eq!(decode(bytes, None).unwrap(), "é", "{bytes:?}");
+        }
+        assert_eq!(decode(b"\xe9\x80", latin).unwrap(), "é€");
+        assert_eq!(decode(b"\xef\xbb\xbf\xc3\xa9", latin).unwrap(), "é");
+        assert_eq!(decode(b"\xe9", None).unwrap_err().to_string(), "it is not valid UTF-8: save it as UTF-8");
     }
 
     #[test]
