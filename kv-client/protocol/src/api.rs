@@ -60,6 +60,7 @@ pub use self::keys::audit::{
 };
 #[doc(hidden)]
 pub use self::keys::changes_part::{PartReply, PartRequest};
+pub use self::keys::folders::{FolderEntry, Folders};
 pub use self::keys::history::{
     At, Change, ChangesReply, ChangesRequest, Item, ReadReply, ReadRequest, Version as KeyVersion,
     VersionsReply, VersionsRequest, Wanted,
@@ -82,7 +83,7 @@ pub use self::keys::write::{
     Expect, ResolveRequest, Resolved, Txn, Unknowable, WriteAnswer, WriteOp, WriteReply, WriteRequest,
     check_key, check_value,
 };
-pub use self::leases::candidates::{Candidacy, Candidates, Position};
+pub use self::leases::candidates::{Candidacy, Candidates, Position, is_lock_key};
 pub use self::leases::lease::{
     Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease,
 };

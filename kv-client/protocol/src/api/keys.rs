@@ -2,6 +2,7 @@
 
 pub(super) mod audit;
 pub(super) mod changes_part;
+pub(super) mod folders;
 pub(super) mod history;
 pub(super) mod increment;
 pub(super) mod read;

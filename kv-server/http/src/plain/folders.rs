@@ -1,7 +1,7 @@
 //! Keys as files in folders: all keys that go on with the same name up to a `/` count as one entry.
 
 use bytes::Bytes;
-use kv_client::api::{KeyRange, QuotaStatus, ReadReply, ReadRequest, SpaceReply, SpaceUse};
+use kv_client::api::{FolderEntry, Folders, QuotaStatus, ReadReply, ReadRequest, SpaceReply, SpaceUse};
 use kv_port::Error;
 use serde::Serialize;
 
@@ -18,40 +18,26 @@ pub(super) async fn read(
     prefix_size: usize,
 ) -> Result<(ReadReply, Vec<Bytes>), Error> {
     let limit = request.limit as usize;
-    let (mut keys, mut folders) = (Vec::new(), Vec::<Bytes>::new());
+    let grouping = Folders { prefix_size, separator: b'/', depth: 1 };
+    let mut keys = Vec::new();
+    let mut folders = Vec::new();
     loop {
         let mut page = rights.read(gateway, request.clone()).await?;
-        let next = request.next(&page);
-        for item in std::mem::take(&mut page.items) {
-            if folders.last().is_some_and(|folder| item.key.starts_with(folder)) {
-                continue;
-            }
+        let (entries, next) = grouping.group(&request, &mut page);
+        for FolderEntry { folder, item } in entries {
             if keys.len() + folders.len() == limit {
-                let next = Some(item.key);
-                return Ok((ReadReply { items: keys, next, ..page }, folders));
+                return Ok((ReadReply { items: keys, next: Some(item.key), ..page }, folders));
             }
-            match folder_of(&item.key, prefix_size) {
+            match folder {
                 Some(folder) => folders.push(folder),
                 None => keys.push(item),
             }
         }
-        let behind = |next: &ReadRequest| match folders.last() {
-            Some(folder) if next.keys.from.starts_with(folder) => KeyRange::of_prefix(folder.clone()).to,
-            _ => Some(next.keys.from.clone()),
-        };
-        match next.and_then(|next| Some((behind(&next)?, next))) {
-            Some((from, next)) if next.keys.to.as_ref().is_none_or(|to| from < *to) => {
-                request = ReadRequest { keys: KeyRange { from, ..next.keys }, ..next };
-            }
-            _ => return Ok((ReadReply { items: keys, next: None, ..page }, folders)),
+        match next {
+            Some(next) => request = next,
+            None => return Ok((ReadReply { items: keys, next: None, ..page }, folders)),
         }
     }
-}
-
-/// Returns the name of a key up to the next `/`, if it has one behind `prefix_size` bytes.
-fn folder_of(key: &Bytes, prefix_size: usize) -> Option<Bytes> {
-    let length = key.get(prefix_size..)?.iter().position(|byte| *byte == b'/')?;
-    Some(key.slice(..=prefix_size + length))
 }
 
 /// Space of a folder and of its largest children, as `kv-client du` prints it.

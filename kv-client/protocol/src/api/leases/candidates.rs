@@ -95,6 +95,13 @@ impl Candidacy {
     }
 }
 
+/// Returns whether a key belongs to a lock or an election: its name ends with the id of its own lease.
+///
+/// Only the candidate may change such a key. Without it, the next candidate leads while this one still works.
+pub fn is_lock_key(key: &[u8], lease: Option<u64>) -> bool {
+    lease.is_some_and(|lease| key.ends_with(format!("/{lease:x}").as_bytes()))
+}
+
 fn is_lease_id(text: &[u8]) -> bool {
     !text.is_empty() && text.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
