@@ -10,7 +10,7 @@ use rpc_core::runtime::Instant;
 
 use crate::api::{
     Attach, Consistency, Expect, Item, KeyRange, KvError, LeasesRequest, Operation, ReadRequest, Transaction,
-    Wanted, check_key,
+    Wanted, check_key, is_lock_key,
 };
 use crate::client::Client;
 use crate::client::cas::condition;
@@ -94,7 +94,7 @@ impl Client {
     /// Makes a key expire after `ttl`, from 1 s to 400 days. Returns `None` if the key does not exist.
     ///
     /// This reads the value and puts it again, so it needs the right to read, and watches see a put. The key gets a lease
-    /// of its own. Other keys of its old lease are not affected.
+    /// of its own. Other keys of its old lease are not affected. The key of a lock or an election is refused.
     ///
     /// # Errors
     /// Fails as any write does, and with [`Reason::ConditionFailed`] if other clients kept changing the key until the timeout.
@@ -193,13 +193,17 @@ impl<'a> TtlChange<'a> {
     /// Reads the key, and returns the next step.
     ///
     /// # Errors
-    /// Fails if the read was not served in time.
+    /// Fails if the read was not served in time, or if the key belongs to a lock.
     pub async fn plan(&self) -> Result<TtlPlan, Refusal> {
         let Some(Item { key, value: Some(value), modified, lease, .. }) =
             self.client.item(&self.key, Wanted::Values).await?
         else {
             return Ok(TtlPlan::Missing);
         };
+        if is_lock_key(&key, lease) {
+            let reason = "this key belongs to a lock or an election, and must keep the lease of its holder";
+            return Err(KvError::Denied { reason: reason.to_owned() }.into());
+        }
         if lease.is_none() && self.expiry == Expiry::Never {
             return Ok(TtlPlan::AlreadyPermanent);
         }
