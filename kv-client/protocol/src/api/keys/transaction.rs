@@ -16,8 +16,9 @@ use crate::into_bytes::IntoBytes;
 /// `otherwise`. Without `otherwise`, a false condition makes the transaction *not committed*.
 ///
 /// It has at most [`TXN_KEYS_MAX`] conditions, and as many operations in each branch, including all that is
-/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total, unless it is a compare-and-set: one put,
-/// with conditions only on its key. Then both the expected and the new value may have the maximum size.
+/// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total, unless it is a compare-and-set or a
+/// rename: one put and perhaps the delete of one key, with conditions only on these keys. Then both the expected and the
+/// new value may have the maximum size.
 /// Its deletes remove any number of keys; before format level 7, it changes at most [`crate::api::CHANGED_KEYS_MAX`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
@@ -373,7 +374,8 @@ impl Transaction {
         if count > TXN_KEYS_MAX {
             return Err(KvError::TooManyKeys { count: count as u64, max: TXN_KEYS_MAX as u64 });
         }
-        let size_max = if self.is_cas() && terms.ranges.is_empty() { CAS_SIZE_MAX } else { TXN_SIZE_MAX };
+        let size_max =
+            if self.is_cas_or_rename() && terms.ranges.is_empty() { CAS_SIZE_MAX } else { TXN_SIZE_MAX };
         if total.size > size_max {
             return Err(KvError::too_large(Limited::Request, total.size, size_max));
         }
@@ -389,12 +391,19 @@ impl Transaction {
         Ok(())
     }
 
-    /// Returns whether this is one put, with conditions on its key and on no other.
-    fn is_cas(&self) -> bool {
-        let ([Operation::Put { key, .. }], None) = (self.then.as_slice(), &self.otherwise) else {
-            return false;
+    /// Returns whether this is one put and perhaps the delete of one key, with conditions on these keys and on no other.
+    fn is_cas_or_rename(&self) -> bool {
+        let keys = match self.then.as_slice() {
+            [Operation::Put { key, .. }] => [key, key],
+            [Operation::Put { key, .. }, Operation::Delete { keys }]
+                if *keys == KeyRange::of_key(keys.from.clone()) =>
+            {
+                [key, &keys.from]
+            }
+            _ => return false,
         };
-        !self.when.is_empty() && self.when.iter().all(|condition| condition.key == key)
+        let is_guarded = !self.when.is_empty() && self.when.iter().all(|it| keys.contains(&&it.key));
+        is_guarded && self.otherwise.is_none()
     }
 
     /// Replaces each [`Attach::Auto`] with [`Attach::Keep`] or [`Attach::None`].
