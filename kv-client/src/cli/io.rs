@@ -12,5 +12,6 @@ pub(super) mod pasted;
 pub(super) mod platform;
 pub(super) mod reader;
 pub(super) mod signals;
+pub(super) mod staged;
 pub(super) mod token_file;
 pub(super) mod trace_id;

@@ -1,7 +1,6 @@
 //! `export [PREFIX]`
 
 mod stream;
-mod target;
 
 use std::ffi::OsString;
 use std::fmt;
@@ -18,13 +17,13 @@ use serde::Serialize;
 
 use self::stream::Lines;
 pub(crate) use self::stream::mark_failure;
-use self::target::{Kind, Target};
 use super::bulk::{self, counted};
 use super::formats::{self, FileFormat, Pair, folder, quoted, variables};
 use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
 use crate::cli::io::output::{json, note, print_line};
+use crate::cli::io::staged::{Kind, Staged};
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
@@ -169,7 +168,7 @@ impl Export {
         Ok(exported)
     }
 
-    fn create_target(&self, format: FileFormat, context: &Context) -> Result<Option<Target>, Failed> {
+    fn create_target(&self, format: FileFormat, context: &Context) -> Result<Option<Staged>, Failed> {
         let kind = match format {
             FileFormat::Folder if self.force => {
                 return Err(Failed::Usage("--force does not replace a directory"));
@@ -181,7 +180,7 @@ impl Export {
         match self.path() {
             None if kind == Kind::Folder => Err(Failed::Usage("name the directory with --file")),
             None => Ok(None),
-            Some(path) => match Target::create(path, kind, context.runtime.random_u64()) {
+            Some(path) => match Staged::create(path, kind, context.runtime.random_u64()) {
                 Ok(target) => Ok(Some(target)),
                 Err(error) => Err(self.file_error(error)),
             },
@@ -217,7 +216,7 @@ impl Export {
         format: FileFormat,
         pairs: &[Pair],
         revision: u64,
-        to: Option<&Target>,
+        to: Option<&Staged>,
         stdout: &mut Lines,
     ) -> Result<(), Failed> {
         let bytes = self.encode(format, pairs, revision)?;
@@ -234,7 +233,7 @@ impl Export {
         formats::write(format, pairs, revision).map_err(|error| lossy(format, &error))
     }
 
-    async fn write_folder(&self, pairs: &[Pair], target: &Target, context: &Context) -> Result<(), Failed> {
+    async fn write_folder(&self, pairs: &[Pair], target: &Staged, context: &Context) -> Result<(), Failed> {
         folder::check(pairs).map_err(|error| lossy(FileFormat::Folder, &error))?;
         let bar = bulk::progress_bar("writing", Some(pairs.len()), context);
         let mut files = folder::Files::new(target.folder());

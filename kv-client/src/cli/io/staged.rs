@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::cli::io::platform::sync_files;
+use super::platform::sync_files;
 
 /// Incomplete file or folder. It is removed with this value, also if a signal ends the command.
-pub(super) struct Target {
+pub(crate) struct Staged {
     path: PathBuf,
     part: PathBuf,
     /// The file, or the folder itself.
@@ -19,16 +19,16 @@ pub(super) struct Target {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     NewFile,
     /// File that takes the place of an existing one.
     AnyFile,
     Folder,
 }
 
-impl Target {
+impl Staged {
     /// Creates the temporary file or folder beside `path`. Only its owner may read it, since values can be secrets.
-    pub(super) fn create(path: &Path, kind: Kind, random: u64) -> anyhow::Result<Self> {
+    pub(crate) fn create(path: &Path, kind: Kind, random: u64) -> anyhow::Result<Self> {
         // This drops a slash at the end, with which the system would follow a link.
         let path: PathBuf = path.components().collect();
         ensure!(path.file_name().is_some(), "name a new file or directory");
@@ -52,16 +52,16 @@ impl Target {
         Ok(Self { path, part, handle, kind })
     }
 
-    pub(super) fn file(&self) -> &File {
+    pub(crate) fn file(&self) -> &File {
         &self.handle
     }
 
-    pub(super) fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         &self.part
     }
 
     /// Makes the content durable, and then gives it its name.
-    pub(super) fn publish(self) -> anyhow::Result<()> {
+    pub(crate) fn publish(self) -> anyhow::Result<()> {
         match self.kind {
             Kind::Folder => sync_files(&self.part, &self.handle)?,
             _ => self.handle.sync_all()?,
@@ -83,7 +83,7 @@ impl Target {
     }
 }
 
-impl Drop for Target {
+impl Drop for Staged {
     fn drop(&mut self) {
         let _ = match self.kind {
             Kind::Folder => fs::remove_dir_all(&self.part),
