@@ -232,8 +232,8 @@ fn run_command() -> Exit {
         Err(exit) => (exit, environment::was_meant_as("export")),
     };
     // It is done here, because an export can fail before it begins, or be ended by a signal.
-    if is_export_to_stdout && exit != Exit::Done {
-        export::mark_failure();
+    if is_export_to_stdout {
+        export::mark_failure(exit);
     }
     exit
 }

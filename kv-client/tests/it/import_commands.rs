@@ -13,7 +13,7 @@ use kv_client::api::{
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 
-use crate::support::command::{Ended, Real, interrupted};
+use crate::support::command::{Ended, Real, ended, interrupted};
 use crate::support::import_commands::{env_file, set};
 use crate::support::played::Manner;
 
@@ -43,7 +43,7 @@ async fn import_writes_only_what_differs() {
     dry.says(0, "3 keys (yaml): 1 to create, 1 to change, 1 unchanged");
     assert_eq!(dry.text(), "change\tapp/b\t2\ncreate\tapp/c/d\t3\n");
     real.run_with(&["import"], "a=1\nb\n").await.says(2, "nothing was written: stdin: line 2");
-    real.run_with(&["import"], format!("a=1\n{}=2", "k".repeat(5_000))).await.says(8, "line 2");
+    real.run_with(&["import"], format!("a=1\n{}=2\n", "k".repeat(5_000))).await.says(8, "line 2");
     assert_eq!(real.table.calls(1, "commit"), 0);
 
     let kept = real.run_with(&["import", "--prefix", "app/", "--keep-existing"], file).await;
@@ -97,7 +97,7 @@ async fn no_lease_is_lost_silently() {
         "a lease would be lost (1 key, first `lock`)",
     );
     let skipped = source.run(&["export", "--format", "csv", "--leased", "skip"]).await;
-    assert_eq!(skipped.text(), "key,value\nplain,y\n");
+    assert_eq!(skipped.text(), "key,value,kv_export\nplain,y,end\n");
     for arguments in [&["export"][..], &["export", "--format", "etcd"], &["list", "--output", "json"]] {
         let file = source.run(arguments).await.stdout;
         let copy = Real::start_with_history();
@@ -107,7 +107,7 @@ async fn no_lease_is_lost_silently() {
         copy.run_with(&["import", "--leased", "permanent"], &file).await.says(0, "");
         assert_eq!(lease_of(&copy, "lock"), None);
     }
-    source.run_with(&["import"], "lock=z").await.says(0, "keep it, and end with it");
+    source.run_with(&["import"], "lock=z\n").await.says(0, "");
     assert_eq!(lease_of(&source, "lock"), Some(0x1f));
 }
 
@@ -216,23 +216,133 @@ async fn import_makes_a_prefix_equal_to_its_input() {
     for key in ["app/gone", "app/same", "apple"] {
         set(&real, key, Some(b"1"), None);
     }
-    let before: u64 = set(&real, "app/lock", Some(b""), Some(1)).parse().unwrap();
+    let before: u64 = set(&real, "app/worker", Some(b""), Some(1)).parse().unwrap();
     let file = "same=1\nnew=2\n";
-    real.run_with(&["import", "--delete"], file).await.says(2, "every key of the store");
-    real.run_with(&["import", "--delete", "--prefix", "app"], file).await.says(2, "end the prefix with `/`");
-    real.run_with(&["import", "--delete", "--prefix", "app/"], "").await.says(2, "stdin has no keys");
-    real.run_with(&["import", "--delete", "--prefix", "app/"], "same=1\nnew=")
+    real.run_with(&["import", "--delete"], file).await.says(2, "--delete needs --prefix");
+    real.run_with(&["import", "--delete", "--prefix", ""], file).await.says(2, "--prefix is empty");
+    real.run_with(&["import", "--delete", "--whole-store", "--prefix", ""], file)
         .await
-        .says(2, "middle of a line");
+        .says(2, "--whole-store");
+    for prefix in ["app", "é"] {
+        real.run_with(&["import", "--delete", "--prefix", prefix], file).await.says(2, "would also remove");
+    }
+    real.run_with(&["import", "--delete", "--whole-store"], "").await.says(2, "it has no keys");
     let dry = real.run_with(&["import", "--delete", "--prefix", "app/", "--dry-run"], file).await;
-    assert_eq!(dry.text(), "create\tapp/new\t2\ndelete\tapp/gone\ndelete\tapp/lock\n");
+    assert_eq!(dry.text(), "create\tapp/new\t2\ndelete\tapp/gone\n");
     assert_eq!(real.table.calls(1, "commit"), 0);
 
-    real.run_with(&["import", "--delete", "--prefix", "app/", "--leased", "skip"], file).await.says(0, "");
-    assert_eq!(real.table.keys(), ["app/lock", "app/new", "app/same", "apple"]);
+    real.run_with(&["import", "--delete", "--prefix", "app/"], file).await.says(0, "");
+    assert_eq!(real.table.keys(), ["app/new", "app/same", "app/worker", "apple"]);
     assert!(real.table.lock().keyspace.present[&b"app/same"[..]].modified < before);
-    real.run_with(&["import", "--delete", "--prefix", "app/", "--force"], "").await.says(0, "");
-    assert_eq!(real.table.keys(), ["apple"]);
+    real.run_with(&["import", "--delete", "--whole-store"], file).await.says(0, "");
+    assert_eq!(real.table.keys(), ["app/worker", "new", "same"]);
+}
+
+#[tokio::test]
+async fn import_does_not_delete_a_key_that_was_written_meanwhile() {
+    let real = Real::start_with_history();
+    for key in ["app/gone", "app/raced"] {
+        set(&real, key, Some(b"old"), None);
+    }
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("new"), "1").unwrap();
+    real.table.set(1, Manner::DoFirstLate("commit"));
+    let child = real.begin(&["import", folder.path().to_str().unwrap(), "--prefix", "app/", "--delete"]);
+    real.until_asked("commit").await;
+    set(&real, "app/raced", Some(b"newer"), None);
+
+    let done = ended(child.wait_with_output().await.unwrap());
+    done.says(4, "1 created, 1 deleted, 1 not deleted because of a newer write");
+    assert_eq!(done.text(), "conflict\tapp/raced\n");
+    assert_eq!(real.table.keys(), ["app/new", "app/raced"]);
+}
+
+#[tokio::test]
+async fn the_keys_of_locks_are_neither_changed_nor_copied() {
+    let real = Real::start_with_history();
+    set(&real, "jobs/1f", Some(b"holder"), Some(0x1f));
+    set(&real, "jobs/worker", Some(b"up"), Some(0x1f));
+    let done = real.run_with(&["import", "--prefix", "jobs/", "--delete"], "1f=other\n").await;
+    assert!(done.text().contains("1 left out because of a lease; nothing to write"), "{done:?}");
+
+    let exports = [&["export"][..], &["export", "--format", "etcd"], &["export", "--leased", "permanent"]];
+    for arguments in exports {
+        let file = real.run(arguments).await.stdout;
+        let copy = Real::start_with_history();
+        copy.run_with(&["import", "--leased", "permanent"], &file).await.says(0, "");
+        assert_eq!(copy.table.keys(), ["jobs/worker"]);
+    }
+    let file = real.run(&["export"]).await.stdout;
+    real.run_with(&["import", "--leased", "permanent"], &file).await.says(0, "");
+    assert_eq!((lease_of(&real, "jobs/1f"), lease_of(&real, "jobs/worker")), (Some(0x1f), None));
+}
+
+#[tokio::test]
+async fn an_empty_input_or_a_cut_pipe_writes_nothing() {
+    let real = Real::start_with_history();
+    let empty_answers = [r#"{"header":{"revision":3}}"#, r#"{"header":{"cluster_id":"7","revision":"3"}}"#];
+    for input in ["", "\n", "# nothing\n", "{}", "[]", "key,value\n"].into_iter().chain(empty_answers) {
+        real.run_with(&["import"], input).await.says(2, "it has no keys");
+    }
+    real.run_with(&["import"], "A=1\nB=12").await.says(2, "the pipe ends in the middle of a line");
+    let folder = tempfile::tempdir().unwrap();
+    real.run(&["import", folder.path().to_str().unwrap()]).await.says(2, "it has no keys");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    // An editor may save a file without the last newline.
+    let path = folder.path().join("saved");
+    fs::write(&path, "A=1\nB=12").unwrap();
+    let mut redirected = real.command(&["import"]);
+    ended(redirected.stdin(fs::File::open(&path).unwrap()).output().await.unwrap()).says(0, "");
+    assert_eq!(values(&real)[&b"B"[..]], "12");
+}
+
+#[tokio::test]
+async fn an_option_is_never_without_effect() {
+    let real = Real::start_with_history();
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("a"), "1").unwrap();
+    let path = folder.path().to_str().unwrap();
+    for option in ["--columns=a,b", "--no-header", "--document=1", "--split-lists", "--encoding=latin1"] {
+        real.run(&["import", path, option]).await.says(2, "it is a directory");
+    }
+    real.run(&["import", path, "--prefix", ""]).await.says(2, "--prefix is empty");
+    real.run(&["import", path, "--strip-prefix", ""]).await.says(2, "--strip-prefix is empty");
+    real.run(&["import", path, "--prefix", "app"]).await.says(2, "would become `appa`");
+    refused_export(real.run(&["export", "--strip-prefix"]).await, "needs a prefix");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+}
+
+#[tokio::test]
+async fn an_export_without_keys_replaces_no_file() {
+    let real = Real::start_with_history();
+    set(&real, "app/worker", Some(b""), Some(1));
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("keys");
+    fs::write(&path, "old").unwrap();
+    let file = path.to_str().unwrap();
+    real.run(&["export", "typo/", "--force", "--file", file]).await.says(3, "no key begins with `typo/`");
+    real.run(&["export", "--leased", "skip", "--force", "--file", file])
+        .await
+        .says(3, "all keys have a lease");
+    real.run(&["export", "typo/"]).await.says(3, "no key begins with `typo/`");
+    assert_eq!(fs::read_to_string(&path).unwrap(), "old");
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+}
+
+#[tokio::test]
+async fn keys_with_a_ttl_cost_no_more_requests_than_others() {
+    let mut calls = Vec::new();
+    for has_leases in [false, true] {
+        let real = Real::start_with_history();
+        for index in 0..40 {
+            set(&real, &format!("app/K{index:04}"), Some(b"old"), has_leases.then_some(index + 1));
+        }
+        real.run(&["export"]).await.says(0, "40 keys");
+        real.run_with(&["import", "--prefix", "app/", "--delete"], env_file(40)).await.says(0, "");
+        calls.push(["read", "commit", "leases"].map(|method| real.table.calls(1, method)));
+    }
+    assert_eq!(calls[0], calls[1]);
 }
 
 #[tokio::test]
@@ -267,7 +377,10 @@ async fn consuls_entry_for_a_folder_survives_a_new_prefix() {
     copy.run_with(&["import", "--prefix", "test/"], &stripped).await.says(0, "");
     copy.run_with(&["import"], &stripped).await.says(0, "");
     assert_eq!(copy.table.keys(), ["db/", "db/host", "test/", "test/db/", "test/db/host"]);
-    assert_eq!(real.run(&["export", "qa/", "--strip-prefix", "--env-names"]).await.text(), "DB_HOST=db1\n");
+    assert_eq!(
+        real.run(&["export", "qa/", "--strip-prefix", "--env-names"]).await.text(),
+        "# start of kv-client export (env)\nDB_HOST=db1\n# end of kv-client export\n"
+    );
 }
 
 #[tokio::test]

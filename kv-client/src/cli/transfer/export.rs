@@ -1,10 +1,8 @@
 //! `export [PREFIX]`
 
-mod stream;
-
 use std::ffi::OsString;
 use std::fmt;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -15,14 +13,12 @@ use kv_client::Refusal;
 use kv_client::api::{At, Consistency, Item, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted};
 use serde::Serialize;
 
-use self::stream::Lines;
-pub(crate) use self::stream::mark_failure;
 use super::bulk::{self, counted};
-use super::formats::{self, FileFormat, Pair, folder, quoted, variables};
+use super::formats::{self, FAILURE_MARK, FileFormat, LineWriter, Pair, folder, quoted};
 use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
-use crate::cli::io::output::{json, note, print_line};
+use crate::cli::io::output::{json, note, print_line, print_while_read};
 use crate::cli::io::staged::{Kind, Staged};
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
@@ -30,8 +26,8 @@ use crate::cli::{Exit, Format};
 /// Write keys and values to a file or directory: JSON, YAML, TOML, .properties, .env, CSV, or as Consul and etcd do
 ///
 /// All keys are of one revision. `import` reads exactly the same keys and values back; a format that cannot hold one
-/// of them is refused. If an export to stdout fails, its output ends in a way that `import` refuses. The default
-/// format, jsonl, ensures that even if the process is killed halfway.
+/// of them is refused. If there are no keys, nothing is written and the exit code is 3. An export marks its start and its
+/// end, so `import` refuses one that was cut off.
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Only keys that begin with PREFIX; all keys if omitted
@@ -52,7 +48,7 @@ pub(crate) struct Export {
     /// Write environment variables: db/host becomes DB_HOST. A shell loads them with `set -a; . FILE; set +a`
     #[arg(long)]
     env_names: bool,
-    /// Replace the file if it exists
+    /// Replace the file if it exists. It keeps its owner, group and mode
     #[arg(long, requires = "file")]
     force: bool,
     /// Export the state at this revision, which is kept for a while
@@ -82,6 +78,10 @@ enum Failed {
     Usage(&'static str),
     /// The format cannot hold a key or a value.
     Lossy(String),
+    /// There is no key to export.
+    Empty {
+        skipped: usize,
+    },
     File(String),
     Read(Refusal),
     /// Stdout failed, which was reported, or its reader needs no more.
@@ -95,6 +95,9 @@ impl Export {
             Err(Failed::Stdout(exit)) => return exit,
             Err(Failed::Usage(why)) => return Exit::Usage.because(why),
             Err(Failed::Lossy(why)) => (Exit::Usage, "lossy", why),
+            Err(Failed::Empty { skipped }) => {
+                (Exit::NotFound, "not_found", self.explain_empty(skipped, context))
+            }
             Err(Failed::File(why)) => (Exit::Failure, "file", why),
             Err(Failed::Read(Refusal::Node(KvError::Compacted { after }))) => {
                 let why = format!("the revision is no longer kept, the oldest one is {after}");
@@ -107,6 +110,7 @@ impl Export {
         match self.path() {
             Some(_) => context.fail(exit, code, format!("not exported: {why}")),
             // The reader of stdout expects keys, not an error in JSON.
+            None if exit == Exit::NotFound => exit.because(format_args!("not exported: {why}")),
             None => exit.because(format_args!("the export is not complete: {why}")),
         }
     }
@@ -116,6 +120,9 @@ impl Export {
         if self.env_names && format != FileFormat::Env {
             return Err(Failed::Usage("--env-names is for the format env only"));
         }
+        if self.strip_prefix && self.prefix().is_empty() {
+            return Err(Failed::Usage("--strip-prefix needs a prefix that is not empty"));
+        }
         let target = self.create_target(format, context)?;
         let unfinished = if target.is_some() { "no file was written" } else { "the export is not complete" };
         context.set_unfinished(unfinished.to_owned());
@@ -123,10 +130,10 @@ impl Export {
         let mut exported =
             Exported { file: name, format: format.to_string(), rev: 0, keys: 0, skipped: 0, leased: 0 };
 
-        let is_shown = target.is_some() || !io::IsTerminal::is_terminal(&io::stdout());
+        let is_shown = target.is_some() || !io::stdout().is_terminal();
         let bar = if is_shown { bulk::progress_bar("reading", None, context) } else { ProgressBar::hidden() };
         let mut pairs = Vec::new();
-        let mut lines = Lines::default();
+        let mut lines = LineWriter::default();
         let mut next = Some(ReadRequest {
             keys: KeyRange::of_prefix(self.prefix()),
             at: self.rev.map(|revision| At { cluster: None, revision }),
@@ -135,23 +142,30 @@ impl Export {
             consistency: Consistency::Linearizable,
         });
         while let Some(request) = next {
-            let page = context.client.read(request.clone()).await.map_err(Failed::Read)?;
+            let mut page = context.client.read(request.clone()).await.map_err(Failed::Read)?;
             next = request.next(&page);
             exported.rev = page.revision;
             bar.inc(page.count);
+            if self.leased.is_some() || !format.has_leases() {
+                let is_left_out = |item: &mut Item| leased::is_left_out(&item.key, item.lease, self.leased);
+                exported.skipped += page.items.extract_if(.., is_left_out).count();
+            }
             let mut read = self.pairs(page.items, format)?;
-            exported.skipped += self.leased.map_or(0, |leased| leased.apply(&mut read));
             exported.leased += read.iter().filter(|pair| pair.lease.is_some()).count();
             exported.keys += read.len();
             // JSON lines hold any key, so they need not wait until all keys are known.
             if format == FileFormat::Jsonl {
-                self.write(format, &read, exported.rev, target.as_ref(), &mut lines)?;
+                self.write(&lines.push(&read).map_err(|error| lossy(format, &error))?, target.as_ref())?;
             } else {
                 pairs.append(&mut read);
             }
         }
         drop(bar);
 
+        // A mistake in the prefix must not replace a backup, or pass for one.
+        if exported.keys == 0 {
+            return Err(Failed::Empty { skipped: exported.skipped });
+        }
         if let Some(question) = leased::question(&pairs).filter(|_| !format.has_leases()) {
             return Err(Failed::Lossy(question));
         }
@@ -159,11 +173,13 @@ impl Export {
             Some(target) if format == FileFormat::Folder => {
                 self.write_folder(&pairs, target, context).await?
             }
-            _ => self.write(format, &pairs, exported.rev, target.as_ref(), &mut lines)?,
+            _ if format == FileFormat::Jsonl => {
+                self.write(&lines.finish().map_err(|error| lossy(format, &error))?, target.as_ref())?
+            }
+            _ => self.write(&self.encode(format, &pairs, exported.rev)?, target.as_ref())?,
         }
-        match target {
-            Some(target) => target.publish().map_err(|error| self.file_error(format_args!("{error:#}")))?,
-            None => printed(lines.finish())?,
+        if let Some(target) = target {
+            target.publish().map_err(|error| self.file_error(format_args!("{error:#}")))?;
         }
         Ok(exported)
     }
@@ -206,29 +222,24 @@ impl Export {
                     quoted(key)
                 )));
             }
+            let lease = lease.filter(|_| self.leased != Some(Leased::Permanent));
             pairs.push(Pair { key: key.slice(stripped_size..), value, lease, line: 0 });
         }
         Ok(pairs)
     }
 
-    fn write(
-        &self,
-        format: FileFormat,
-        pairs: &[Pair],
-        revision: u64,
-        to: Option<&Staged>,
-        stdout: &mut Lines,
-    ) -> Result<(), Failed> {
-        let bytes = self.encode(format, pairs, revision)?;
-        match to {
-            Some(target) => target.file().write_all(&bytes).map_err(|error| self.file_error(error)),
-            None => printed(stdout.write(&bytes)),
+    /// Writes to the file, or else to stdout.
+    fn write(&self, bytes: &[u8], target: Option<&Staged>) -> Result<(), Failed> {
+        if let Some(target) = target {
+            return target.file().write_all(bytes).map_err(|error| self.file_error(error));
         }
+        let is_read = print_while_read(bytes).map_err(Failed::Stdout)?;
+        if is_read { Ok(()) } else { Err(Failed::Stdout(Exit::Done)) }
     }
 
     fn encode(&self, format: FileFormat, pairs: &[Pair], revision: u64) -> Result<Vec<u8>, Failed> {
         if self.env_names {
-            return variables::write(pairs).map_err(|error| Failed::Lossy(format!("{error:#}")));
+            return formats::write_variables(pairs).map_err(|error| Failed::Lossy(format!("{error:#}")));
         }
         formats::write(format, pairs, revision).map_err(|error| lossy(format, &error))
     }
@@ -258,18 +269,7 @@ impl Export {
             line.push_str(&format!("; left out {} with a lease", counted(*skipped, "key")));
         }
         if *leased > 0 {
-            line.push_str(&format!(
-                "; {} with a lease, for which `import` needs --leased",
-                counted(*leased, "key")
-            ));
-        }
-        let prefix = self.prefix();
-        if *keys + *skipped == 0 && !prefix.is_empty() {
-            if context.format == Format::Simple && !context.quiet {
-                patterns::tell_literal(&prefix, "export");
-            }
-            let advice = if self.path().is_none() { " (--file names the file to write)" } else { "" };
-            line.push_str(&format!("; no key begins with {}{advice}", quoted(prefix)));
+            line.push_str(&format!("; {} with a lease", counted(*leased, "key")));
         }
         let printed = match (context.format, self.path()) {
             (Format::Json, Some(_)) => json(exported).and_then(|object| print_line(&object)),
@@ -282,6 +282,22 @@ impl Export {
             note(line);
         }
         Exit::Done
+    }
+
+    /// Returns the reason why there is no key to export.
+    fn explain_empty(&self, skipped: usize, context: &Context) -> String {
+        let prefix = self.prefix();
+        if skipped > 0 {
+            return "all keys have a lease, and are left out".to_owned();
+        }
+        if prefix.is_empty() {
+            return "the store has no keys".to_owned();
+        }
+        if context.format == Format::Simple && !context.quiet {
+            patterns::tell_literal(&prefix, "export");
+        }
+        let advice = if self.path().is_none() { " (--file names the file to write)" } else { "" };
+        format!("no key begins with {}{advice}", quoted(prefix))
     }
 
     fn file_format(&self) -> FileFormat {
@@ -312,9 +328,14 @@ impl Export {
     }
 }
 
-/// Ends the export if stdout has failed, or its reader needs no more.
-fn printed(is_read: Result<bool, Exit>) -> Result<(), Failed> {
-    if is_read.map_err(Failed::Stdout)? { Ok(()) } else { Err(Failed::Stdout(Exit::Done)) }
+/// Marks the output if the export has failed, because the next program of a pipe never learns the exit code.
+pub(crate) fn mark_failure(exit: Exit) {
+    // Without keys, no part of the output is missing.
+    let is_incomplete = !matches!(exit, Exit::Done | Exit::NotFound);
+    if is_incomplete && !io::stdout().is_terminal() {
+        // The failure may be that stdout takes nothing.
+        let _ = io::stdout().write_all(FAILURE_MARK.as_bytes());
+    }
 }
 
 fn lossy(format: FileFormat, error: &anyhow::Error) -> Failed {

@@ -10,9 +10,12 @@ mod documents;
 mod dotenv;
 mod etcd;
 pub(crate) mod folder;
+#[cfg(test)]
+mod incomplete_tests;
 mod json_object;
 mod json_parser;
 mod lines;
+mod marks;
 mod nesting;
 mod properties;
 mod record;
@@ -21,7 +24,7 @@ mod tests;
 mod text;
 mod toml;
 mod tree;
-pub(crate) mod variables;
+mod variables;
 mod yaml;
 
 use std::path::Path;
@@ -32,6 +35,8 @@ pub(crate) use self::budget::{Budget, TooLarge};
 pub(crate) use self::content::{Content, Pair, SIZE_MAX, quoted};
 pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
+pub(crate) use self::lines::LineWriter;
+pub(crate) use self::marks::FAILURE_MARK;
 pub(crate) use self::text::Encoding;
 use crate::cli::io::pasted::{self, Artifact};
 
@@ -46,6 +51,8 @@ pub(crate) struct Options {
     pub(crate) documents: Vec<usize>,
     /// True if each item of a list becomes a key.
     pub(crate) splits_lists: bool,
+    /// True if the bytes come from a pipe, which also ends when its writer dies.
+    pub(crate) is_piped: bool,
     /// Memory that is left, after the bytes of the file were charged.
     pub(crate) budget: Budget,
 }
@@ -61,6 +68,13 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
         Err(error) => return Err(anyhow!("{error:#}{}", pasted::explanation(&text))),
     };
 
+    // Editors save files without the last newline, but programs end their lines.
+    let ends_inside_a_line = !text.is_empty() && !text.ends_with(['\n', '\r']);
+    ensure!(
+        !(options.is_piped && ends_inside_a_line && !format.is_json()),
+        "the pipe ends in the middle of a line, so it may be cut off; end the line with a newline, or name the file"
+    );
+
     let is_export = matches!(format, FileFormat::Jsonl | FileFormat::Consul | FileFormat::Etcd);
     if !is_export {
         content.notes.extend(content.pairs.iter().filter_map(artifact_note).take(ARTIFACT_NOTES_MAX));
@@ -68,9 +82,6 @@ pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Re
     Ok((format, content))
 }
 
-/// End of the output of an export that has failed. No format allows the NUL byte, so every version of `import` refuses
-/// it. To a shell, which drops that byte, the rest is a syntax error.
-pub(crate) const FAILURE_MARK: &str = "\0) the export has failed, and this output is incomplete\n";
 const ARTIFACT_NOTES_MAX: usize = 3;
 
 /// Returns a note if a key or value is valid, but probably not what its author sees.
@@ -91,7 +102,6 @@ fn parse(
     budget: Budget,
 ) -> anyhow::Result<(FileFormat, Content)> {
     let Options { format, columns, documents, .. } = options;
-    let is_named = format.is_some();
     let format = match *format {
         Some(format) => format,
         None if *columns != Columns::Usual => FileFormat::Csv,
@@ -104,12 +114,13 @@ fn parse(
     ensure!(has_documents || documents.is_empty(), "--document is for YAML and .properties only");
     let has_lists = matches!(format, FileFormat::Json | FileFormat::Yaml | FileFormat::Toml);
     ensure!(has_lists || !options.splits_lists, "--split-lists is for JSON objects, YAML and TOML only");
+    if format.is_marked_by_comments() {
+        marks::check_comments(text)?;
+    }
+
     let mut content = Content::for_file(text.len(), budget);
     content.splits_lists = options.splits_lists;
     if text.trim().is_empty() {
-        // These programs print something even if they find no keys.
-        let is_export = matches!(format, FileFormat::Consul | FileFormat::Etcd);
-        ensure!(!is_export, "it is empty, so the export from {format} has failed");
         return Ok((format, content));
     }
     match format {
@@ -121,7 +132,7 @@ fn parse(
         FileFormat::Env => dotenv::read(text, &mut content)?,
         FileFormat::Csv => csv::read(text, columns, &mut content)?,
         FileFormat::Consul => consul::read(text, &mut content)?,
-        FileFormat::Etcd => etcd::read(text, is_named, &mut content)?,
+        FileFormat::Etcd => etcd::read(text, &mut content)?,
         FileFormat::Folder => bail!("it is not a directory"),
     }
     Ok((format, content))
@@ -132,7 +143,7 @@ fn parse(
 /// # Errors
 /// Names the first key or value that [`read`] would not get back exactly.
 pub(crate) fn write(format: FileFormat, pairs: &[Pair], revision: u64) -> anyhow::Result<Vec<u8>> {
-    match format {
+    let body = match format {
         FileFormat::Jsonl => lines::write(pairs),
         FileFormat::Json => json_object::write(pairs),
         FileFormat::Yaml => yaml::write(pairs),
@@ -143,5 +154,15 @@ pub(crate) fn write(format: FileFormat, pairs: &[Pair], revision: u64) -> anyhow
         FileFormat::Consul => consul::write(pairs),
         FileFormat::Etcd => etcd::write(pairs, revision),
         FileFormat::Folder => bail!("a directory is not a single file"),
+    }?;
+    if format.is_marked_by_comments() {
+        marks::between_comments(&format.to_string(), &body)
+    } else {
+        Ok(body)
     }
+}
+
+/// Returns the bytes of a `.env` file in which each key has the name of a variable.
+pub(crate) fn write_variables(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
+    marks::between_comments(&FileFormat::Env.to_string(), &variables::write(pairs)?)
 }

@@ -5,17 +5,17 @@ mod surplus;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use clap::Args;
 use indicatif::{HumanBytes, HumanCount};
-use kv_client::api::{Item, KvError, check_key, check_value};
+use kv_client::api::{Item, KvError, check_key, check_value, is_lock_key};
 use kv_client::{Outcome, Reason, Refusal};
 use serde::Serialize;
 
-use self::surplus::Surplus;
 use super::bulk::{self, Account, AccountObject, KeyLine, counted};
 use super::change::{Change, Expiry};
 use super::formats::{
@@ -31,8 +31,9 @@ use crate::cli::{Exit, Format};
 
 /// Put the keys of a file or directory: JSON, YAML, TOML, .properties, .env, CSV, or an export of this store, Consul or etcd
 ///
-/// The whole file is checked first, so a file with a mistake writes nothing. Keys that have their value already
-/// are not written again, and only --delete deletes keys. If the command ends early, the same command continues.
+/// The whole input is checked first, so one that is empty, cut off or has a mistake writes nothing. Keys that have their
+/// value already are not written again, the keys of locks are left alone, and only --delete deletes keys. If the command
+/// ends early, the same command continues.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File or directory; `-` reads stdin
@@ -47,12 +48,12 @@ pub(crate) struct Import {
     /// Remove this from the beginning of each key first
     #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
     strip_prefix: Option<OsString>,
-    /// Also delete the keys below --prefix that the input does not have. With `--leased skip`, keys with a lease stay
+    /// Also delete the keys below --prefix that the input does not have. Keys with a lease stay
     #[arg(long)]
     delete: bool,
-    /// Let --delete work with an input that is empty or looks cut off, or without a prefix that ends in a separator such as `/`
-    #[arg(long, requires = "delete")]
-    force: bool,
+    /// Let --delete work on all keys of the store, instead of those below a prefix
+    #[arg(long, requires = "delete", conflicts_with = "prefix")]
+    whole_store: bool,
     /// Print what would change, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -62,7 +63,7 @@ pub(crate) struct Import {
     /// Treatment of keys that had a lease when they were exported [default: refuse the file]
     #[arg(long, value_enum)]
     leased: Option<Leased>,
-    /// CSV: names of the columns with the keys and the values [default: key,value]
+    /// CSV: names of the columns with the keys and the values. Other columns are left out [default: key,value]
     #[arg(long, value_name = "KEY,VALUE", value_parser = columns)]
     columns: Option<Columns>,
     /// CSV: the file has no header, and each row is a key and a value
@@ -87,6 +88,8 @@ enum Found {
         is_same: bool,
         has_lease: bool,
     },
+    /// It is the key of a lock, or of a candidate who waits for one.
+    Lock,
     /// The user may not read it.
     Unread,
 }
@@ -113,6 +116,8 @@ struct Counts {
     leased: usize,
     /// Keys of the cluster that the file does not have.
     delete: usize,
+    /// Keys that were not deleted, because they were written meanwhile.
+    conflicts: usize,
 }
 
 #[derive(Serialize)]
@@ -134,10 +139,8 @@ impl Import {
 
     async fn import(&self, context: &Context) -> Result<Exit, Exit> {
         bulk::refuse_token_file(context)?;
-        let is_guarded = self.delete && !self.force;
-        if is_guarded && let Some(danger) = surplus::danger_of_prefix(&self.prefix()) {
-            return Err(Exit::Usage.because(format_args!("nothing was written: {danger}")));
-        }
+        self.check_prefixes()
+            .map_err(|mistake| Exit::Usage.because(format_args!("nothing was written: {mistake}")))?;
         let (format, mut content) = self.load().map_err(|mistake| {
             let is_limit = mistake.is::<KvError>() || mistake.is::<TooLarge>();
             let exit = if is_limit { Exit::Limit } else { Exit::Usage };
@@ -148,90 +151,125 @@ impl Import {
                 note(sentence);
             }
         }
-        let keys = content.pairs.len();
-        if is_guarded && keys == 0 {
-            return Err(Exit::Usage.because(format_args!(
-                "nothing was written: {} has no keys, so --delete would remove all that begin with {}; if you mean \
-                 that, add --force",
-                self.name(),
-                quoted(self.prefix())
-            )));
-        }
 
         context.set_unfinished("nothing was written".to_owned());
         let refused = |refusal| write::tell(&Outcome::NotCommitted(Reason::Refused(refusal)), None, context);
-        let skips_leased = self.leased == Some(Leased::Skip);
         // This comes before keys of the file are left out, since those are not to be deleted.
-        let surplus = if self.delete {
-            Surplus::find(self.prefix(), &content.pairs, skips_leased, context).await.map_err(refused)?
+        let deletes = if self.delete {
+            surplus::deletes(self.prefix(), &content.pairs, context).await.map_err(refused)?
         } else {
-            Surplus::default()
+            Vec::new()
         };
-        if let Some(key) = surplus.first_leased.as_ref().filter(|_| !context.quiet) {
-            note(format_args!(
-                "--delete includes keys with a lease, such as {}; `--leased skip` spares them",
-                quoted(key)
-            ));
-        }
-        if skips_leased {
-            content.pairs.retain(|pair| pair.lease.is_none());
-        }
-        let leased = keys - content.pairs.len();
+        let keys = content.pairs.len();
+        content.pairs.retain(|pair| !leased::is_left_out(&pair.key, pair.lease, self.leased));
+        let counts =
+            Counts { keys, leased: keys - content.pairs.len(), delete: deletes.len(), ..Counts::default() };
         let found = compare(&content.pairs, context).await.map_err(refused)?;
-        let mut plan = self.plan(content.pairs, &found, context)?;
-        plan.counts = Counts { keys, leased, delete: surplus.keys.len(), ..plan.counts };
+        let mut plan = self.plan(content.pairs, &found, counts)?;
         // The deletes come last, so that a key that the file has renamed is not missing for long.
-        plan.changes.extend(surplus.keys.into_iter().map(Change::delete));
+        plan.changes.extend(deletes);
         plan.actions.resize(plan.changes.len(), "delete");
         if self.dry_run {
             preview(&plan, format, context)?;
             return Ok(Exit::Done);
         }
         let account = bulk::apply(&plan.changes, "writing", ADVICE, context).await;
-        Ok(report(&account, plan.counts, format, context))
+        Ok(report(&account, &plan, format, context))
+    }
+
+    /// Refuses a prefix that covers other keys than the user thinks. An empty one is mostly an unset variable.
+    fn check_prefixes(&self) -> anyhow::Result<()> {
+        for (name, given) in [("--prefix", &self.prefix), ("--strip-prefix", &self.strip_prefix)] {
+            ensure!(
+                given.as_ref().is_none_or(|given| !given.is_empty()),
+                "{name} is empty; leave it out if you mean that"
+            );
+        }
+        if self.delete && !self.whole_store {
+            let prefix = self.prefix();
+            let last = prefix.last().context("--delete needs --prefix, or --whole-store for all keys")?;
+            ensure!(
+                is_separator(*last),
+                "--delete would also remove keys such as {}; end the prefix with `/` or another separator",
+                quoted([&prefix[..], b"2/key"].concat())
+            );
+        }
+        Ok(())
     }
 
     /// Reads and checks the whole input. Returns its keys as they will be written, in ascending order.
     fn load(&self) -> anyhow::Result<(FileFormat, Content)> {
-        let mut budget = Budget::of_this_process();
-        let (format, mut content) = if !self.is_stdin() && self.file.is_dir() {
-            ensure!(self.format.is_none_or(|format| format == FileFormat::Folder), "it is a directory");
-            (FileFormat::Folder, folder::read(&self.file, budget)?)
+        let (format, mut content) =
+            if !self.is_stdin() && self.file.is_dir() { self.read_folder()? } else { self.read_file()? };
+        self.rename_keys(format, &mut content)?;
+        ensure!(!content.pairs.is_empty(), "it has no keys");
+        content.sort()?;
+        if let Some(question) = leased::question(&content.pairs).filter(|_| self.leased.is_none()) {
+            anyhow::bail!(question);
+        }
+        Ok((format, content))
+    }
+
+    fn read_folder(&self) -> anyhow::Result<(FileFormat, Content)> {
+        let options_of_files = [
+            ("--format", self.format.is_some_and(|format| format != FileFormat::Folder)),
+            ("--columns", self.columns.is_some()),
+            ("--no-header", self.no_header),
+            ("--document", !self.document.is_empty()),
+            ("--split-lists", self.split_lists),
+            ("--encoding", self.encoding.is_some()),
+        ];
+        for (name, is_given) in options_of_files {
+            ensure!(!is_given, "it is a directory, whose files are values as they are; leave {name} out");
+        }
+        Ok((FileFormat::Folder, folder::read(&self.file, Budget::of_this_process())?))
+    }
+
+    fn read_file(&self) -> anyhow::Result<(FileFormat, Content)> {
+        let file = if self.is_stdin() {
+            ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a directory");
+            File::from(io::stdin().as_fd().try_clone_to_owned()?)
         } else {
-            let unnamed = self.no_header.then_some(Columns::Unnamed);
-            let columns = self.columns.clone().or(unnamed).unwrap_or(Columns::Usual);
-            let bytes = self.read_bytes(&mut budget)?;
-            // In UTF-16, a zero byte may follow.
-            let has_whole_lines = matches!(bytes[..], [] | [.., b'\n' | b'\r'] | [.., b'\n', 0]);
-            let options = Options {
-                format: self.format,
-                encoding: self.encoding,
-                columns,
-                documents: self.document.clone(),
-                splits_lists: self.split_lists,
-                budget,
-            };
-            let (format, content) = formats::read(&self.file, bytes, &options)?;
-            let may_be_cut_off =
-                (self.is_stdin() || !self.file.is_file()) && !format.is_json() && !has_whole_lines;
-            ensure!(
-                !(may_be_cut_off && self.delete && !self.force),
-                "it ends in the middle of a line, so --delete might remove keys that were cut off; if it is complete, \
-                 add --force"
-            );
-            (format, content)
+            File::open(&self.file)?
         };
+        let mut budget = Budget::of_this_process();
+        let bytes = read_bytes(&file, &mut budget)?;
+
+        let unnamed = self.no_header.then_some(Columns::Unnamed);
+        let options = Options {
+            format: self.format,
+            encoding: self.encoding,
+            columns: self.columns.clone().or(unnamed).unwrap_or(Columns::Usual),
+            documents: self.document.clone(),
+            splits_lists: self.split_lists,
+            is_piped: !file.metadata()?.is_file(),
+            budget,
+        };
+        formats::read(&self.file, bytes, &options)
+    }
+
+    /// Applies `--strip-prefix` and `--prefix`, and checks the keys and values against the limits.
+    fn rename_keys(&self, format: FileFormat, content: &mut Content) -> anyhow::Result<()> {
         let prefix = self.prefix();
         let stripped = self.strip_prefix.clone().map(input::bytes).unwrap_or_default();
         // Consul keeps a folder as a key without a value. Without its name, nothing is left of it.
         if prefix.is_empty() && (!stripped.is_empty() || format == FileFormat::Jsonl) {
             content.pairs.retain(|pair| pair.key != stripped || !pair.value.is_empty());
         }
+        // With `--strip-prefix qa --prefix dev`, the key `qa2` is meant to become `dev2`.
+        let ends_in_a_word = |text: &[u8]| text.last().is_some_and(u8::is_ascii_alphanumeric);
+        let lacks_separator = ends_in_a_word(&prefix) && !ends_in_a_word(&stripped);
         for pair in &mut content.pairs {
             let about = |pair: &Pair| format!("{}the key {}", pair.place(), quoted(&pair.key));
             let rest = pair.key.strip_prefix(&stripped[..]);
             let rest =
                 rest.with_context(|| format!("{} does not begin with {}", about(pair), quoted(&stripped)))?;
+            ensure!(
+                !(lacks_separator && rest.first().is_some_and(u8::is_ascii_alphanumeric)),
+                "{} would become {}; end the prefix with `/` or another separator",
+                about(pair),
+                quoted([&prefix[..], rest].concat())
+            );
             if !prefix.is_empty() || !stripped.is_empty() {
                 content.budget.charge(prefix.len())?;
                 pair.key = [&prefix[..], rest].concat().into();
@@ -240,68 +278,17 @@ impl Import {
                 if pair.key.is_empty() { format!("line {}", pair.line) } else { about(pair) }
             })?;
         }
-        content.sort()?;
-        if let Some(question) = leased::question(&content.pairs).filter(|_| self.leased.is_none()) {
-            anyhow::bail!(question);
-        }
-        let is_joined = prefix.last().is_some_and(u8::is_ascii_alphanumeric);
-        if let Some(Pair { key, .. }) = content.pairs.first()
-            && is_joined
-            && key.get(prefix.len()).is_some_and(u8::is_ascii_alphanumeric)
-        {
-            content
-                .notes
-                .push(format!("the prefix does not end with `/`, so the first key is {}", quoted(key)));
-        }
-        Ok((format, content))
+        Ok(())
     }
 
-    fn read_bytes(&self, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
-        // The size of a pipe is 0.
-        let (mut source, size): (Box<dyn Read>, u64) = if self.is_stdin() {
-            ensure!(!io::stdin().is_terminal(), "it is a terminal; name a file or a directory");
-            (Box::new(io::stdin().lock()), 0)
-        } else {
-            let file = File::open(&self.file)?;
-            let size = file.metadata()?.len();
-            (Box::new(file), size)
-        };
-        let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
-        ensure!(size <= SIZE_MAX, too_large);
-
-        // A buffer that grows would need its old and its new size at once. With one byte more than its size, a
-        // file ends in the first part.
-        let mut parts: Vec<Vec<u8>> = Vec::new();
-        let mut part_size = usize::try_from(size + 1)?;
-        let mut total = 0;
-        loop {
-            budget.charge(part_size)?;
-            let mut part = Vec::with_capacity(part_size);
-            let count = source.by_ref().take(part_size as u64).read_to_end(&mut part)?;
-            total += count;
-            ensure!(total as u64 <= SIZE_MAX, too_large);
-            let is_last = count < part_size;
-            if is_last && parts.is_empty() {
-                return Ok(part);
-            }
-            parts.push(part);
-            if is_last {
-                budget.charge(total)?;
-                return Ok(parts.concat());
-            }
-            part_size = PART_SIZE;
-        }
-    }
-
-    fn plan(&self, pairs: Vec<Pair>, found: &[Found], context: &Context) -> Result<Plan, Exit> {
+    fn plan(&self, pairs: Vec<Pair>, found: &[Found], counts: Counts) -> Result<Plan, Exit> {
         let mut plan = Plan {
             changes: Vec::with_capacity(pairs.len()),
             actions: Vec::with_capacity(pairs.len()),
-            counts: Counts::default(),
+            counts,
         };
 
         let if_modified = self.keep_existing.then_some(0);
-        let mut first_leased = None;
         for (Pair { key, value, lease, .. }, found) in pairs.into_iter().zip(found) {
             // A pair with a lease gets here only with `--leased permanent`.
             let keeps_lease = lease.is_none();
@@ -313,28 +300,21 @@ impl Import {
                 }
                 Found::Present { .. } if self.keep_existing => (&mut plan.counts.kept, None),
                 Found::Present { .. } => (&mut plan.counts.change, Some("change")),
+                Found::Lock => (&mut plan.counts.leased, None),
                 Found::Missing => (&mut plan.counts.create, Some("create")),
                 Found::Unread => (&mut plan.counts.put, Some("put")),
             };
             *count += 1;
             let Some(action) = action else { continue };
-            if keeps_lease && matches!(found, Found::Present { has_lease: true, .. }) {
-                if change.is_too_large_for_transaction() {
-                    return Err(Exit::Limit.because(format_args!(
-                        "nothing was written: the value of {} is too large to keep the key's lease; delete \
-                         the key first",
-                        quoted(&change.key)
-                    )));
-                }
-                first_leased.get_or_insert_with(|| quoted(&change.key));
+            let has_lease = matches!(found, Found::Present { has_lease: true, .. });
+            if keeps_lease && has_lease && change.is_too_large_for_transaction() {
+                return Err(Exit::Limit.because(format_args!(
+                    "nothing was written: the value of {} is too large to keep the key's lease; delete the key first",
+                    quoted(&change.key)
+                )));
             }
             plan.changes.push(change);
             plan.actions.push(action);
-        }
-        if let Some(key) = first_leased.filter(|_| !context.quiet) {
-            note(format_args!(
-                "changed keys that have a lease in the cluster keep it, and end with it; the first is {key}"
-            ));
         }
         Ok(plan)
     }
@@ -352,14 +332,53 @@ impl Import {
     }
 }
 
+/// Returns whether a byte can end a prefix without being part of a word.
+fn is_separator(byte: u8) -> bool {
+    byte.is_ascii() && !byte.is_ascii_alphanumeric()
+}
+
+fn read_bytes(file: &File, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
+    // The size of a pipe is 0.
+    let size = file.metadata()?.len();
+    let too_large = format!("it is larger than {}: split it", HumanBytes(SIZE_MAX));
+    ensure!(size <= SIZE_MAX, too_large);
+
+    // A buffer that grows would need its old and its new size at once. With one byte more than its size, a
+    // file ends in the first part.
+    let mut parts: Vec<Vec<u8>> = Vec::new();
+    let mut part_size = usize::try_from(size + 1)?;
+    let mut total = 0;
+    loop {
+        budget.charge(part_size)?;
+        let mut part = Vec::with_capacity(part_size);
+        let count = file.take(part_size as u64).read_to_end(&mut part)?;
+        total += count;
+        ensure!(total as u64 <= SIZE_MAX, too_large);
+        let is_last = count < part_size;
+        if is_last && parts.is_empty() {
+            return Ok(part);
+        }
+        parts.push(part);
+        if is_last {
+            budget.charge(total)?;
+            return Ok(parts.concat());
+        }
+        part_size = PART_SIZE;
+    }
+}
+
 /// Returns the state of each key in the cluster. The pairs must be in ascending order.
 async fn compare(pairs: &[Pair], context: &Context) -> Result<Vec<Found>, Refusal> {
     let mut found = Vec::with_capacity(pairs.len());
     let note = |pair: &Pair, item: Option<&Item>| {
-        found.push(item.map_or(Found::Missing, |item| Found::Present {
-            is_same: item.value.as_ref() == Some(&pair.value),
-            has_lease: item.lease.is_some(),
-        }));
+        found.push(match item {
+            None => Found::Missing,
+            Some(item) if is_lock_key(&item.key, item.lease) => Found::Lock,
+            Some(item) => Found::Present {
+                is_same: item.value.as_ref() == Some(&pair.value),
+                has_lease: item.lease.is_some(),
+            },
+        });
     };
     match lookup::each(pairs, |pair| &pair.key, note, "comparing", context).await {
         // The user may have the right to write the keys, but not to read everything between them.
@@ -394,12 +413,26 @@ fn preview(plan: &Plan, format: FileFormat, context: &Context) -> Result<(), Exi
 }
 
 /// Prints the result. An output error does not change the exit code, since the outcome is known.
-fn report(account: &Account, mut counts: Counts, format: FileFormat, context: &Context) -> Exit {
-    // With `--keep-existing`, these keys were created after the comparison, or could not be compared.
-    let unread = account.conflicts.len().min(counts.put);
+fn report(account: &Account, plan: &Plan, format: FileFormat, context: &Context) -> Exit {
+    let mut counts = plan.counts;
+    let deletes = &plan.changes[plan.changes.len() - counts.delete..];
+    let is_delete = |key: &&Bytes| deletes.binary_search_by(|change| change.key.cmp(key)).is_ok();
+    let spared: Vec<&Bytes> = account.conflicts.iter().filter(is_delete).collect();
+    counts.delete -= spared.len();
+    counts.conflicts = spared.len();
+    let _ = bulk::print_keys(
+        spared.iter().map(|key| KeyLine { action: "conflict", key, value: None }),
+        context.format,
+    );
+
+    // With `--keep-existing`, the other keys were created after the comparison, or could not be compared.
+    let kept = account.conflicts.len() - spared.len();
+    let unread = kept.min(counts.put);
     counts.put -= unread;
-    counts.create -= account.conflicts.len() - unread;
-    counts.kept += account.conflicts.len();
+    counts.create -= kept - unread;
+    counts.kept += kept;
+
+    let exit = if account.has_failed() || spared.is_empty() { account.exit() } else { Exit::ConditionFailed };
     let message = match account.revision {
         _ if account.has_failed() => account.failure_text(ADVICE, context),
         Some(revision) => format!("{}; committed up to revision {revision}", counts.sentence(format, &DONE)),
@@ -407,7 +440,7 @@ fn report(account: &Account, mut counts: Counts, format: FileFormat, context: &C
     };
     let _ = match context.format {
         Format::Json => {
-            let account = Some(account.object(false));
+            let account = Some(account.object(!spared.is_empty()));
             print_json(&ImportedObject {
                 account,
                 dry_run: false,
@@ -416,23 +449,21 @@ fn report(account: &Account, mut counts: Counts, format: FileFormat, context: &C
                 message,
             })
         }
-        Format::Simple if account.has_failed() => return account.exit().because(message),
+        Format::Simple if exit != Exit::Done => return exit.because(message),
         Format::Simple if context.quiet => Ok(()),
         Format::Simple => print_line(&message),
     };
-    account.exit()
+    exit
 }
 
 impl Counts {
     fn sentence(self, format: FileFormat, verbs: &Verbs) -> String {
-        if self.keys == 0 && self.delete == 0 {
-            return "the input has no keys".to_owned();
-        }
         let parts = [
             (self.create, verbs.create),
             (self.change, verbs.change),
             (self.put, verbs.put),
             (self.delete, verbs.delete),
+            (self.conflicts, "not deleted because of a newer write"),
             (self.unchanged, "unchanged"),
             (self.kept, "kept with another value"),
             (self.leased, "left out because of a lease"),

@@ -1,7 +1,7 @@
 //! Output of `consul kv export`: an array of objects, with keys as text and values in base 64. Its HTTP API answers
 //! with the same array, but with capital letters in the names.
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail, ensure};
 use serde::Serialize;
 
 use super::content::{Content, Pair, quoted};
@@ -18,12 +18,13 @@ struct Entry<'a> {
 
 pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
     let mut parser = Parser::new(text);
-    let mut first_flagged = None;
     parser.elements(|parser| {
         let record = Record::read(parser, FIELDS)?;
         let [key, flags, value] =
             if record.field("Key").is_some() { ["Key", "Flags", "Value"] } else { ["key", "flags", "value"] };
         let key = record.text(key)?.with_context(|| record.missing(key))?;
+        // The HTTP API has null for an empty value.
+        ensure!(record.has(value), "line {}: `{value}` is missing", record.line);
         let mut pair = Pair::new(record.line, key.to_owned(), record.base64(value)?.unwrap_or_default());
         if record.text("Session")?.is_some_and(|session| !session.is_empty()) {
             pair.lease = Some(u64::MAX);
@@ -33,15 +34,14 @@ pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
             0 => {}
             // The file does not name the session that holds the lock.
             flags @ (FLAGS_LOCK | FLAGS_SEMAPHORE) => pair.lease = Some(flags),
-            _ => {
-                first_flagged.get_or_insert_with(|| quoted(key));
-            }
+            _ => bail!(
+                "line {}: the flags of {} would be lost; if you do not need them, set them to 0",
+                record.line,
+                quoted(key)
+            ),
         }
         content.add(pair)
     })?;
-    if let Some(key) = first_flagged {
-        content.notes.push(format!("Consul's flags are not imported; the first key that has some is {key}"));
-    }
     parser.end()
 }
 

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use csv::{ReaderBuilder, StringRecord, Writer};
 
 use super::content::{Content, Pair, quoted};
+use super::marks::{self, Mark, OpenExports};
 use super::text::is_fragile;
 use crate::cli::io::lease_id::LeaseId;
 use crate::cli::io::output::{base64, from_base64};
@@ -20,7 +21,7 @@ pub(crate) enum Columns {
     /// The header has `key` and `value`.
     #[default]
     Usual,
-    /// The header has these names.
+    /// The header has these names, and its other columns are left out.
     Named { key: String, value: String },
     /// There is no header, and each row has a key and a value.
     Unnamed,
@@ -38,6 +39,10 @@ struct Layout {
     key: Column,
     value: Column,
     lease: Option<usize>,
+    /// Column in which an export marks its last row. Its name in the header marks the start.
+    mark: Option<usize>,
+    /// The user has chosen the columns, and does not want the others.
+    skips_other_columns: bool,
 }
 
 /// Indexes of the columns of a key or value.
@@ -54,15 +59,18 @@ pub(super) fn read(text: &str, columns: &Columns, content: &mut Content) -> anyh
              the file has, or --no-header if it has none",
         )?,
         Columns::Named { key, value } => find_header(text, &[key], &[value])
+            .map(|layout| Layout { skips_other_columns: true, ..layout })
             .with_context(|| format!("no row has the column names {} and {}", quoted(key), quoted(value)))?,
         Columns::Unnamed => without_header(text)?,
     };
-    layout.check_header(content)?;
+    layout.check_header()?;
     let mut lines = text.split_inclusive('\n');
     let above: Vec<_> = lines.by_ref().take(layout.lines_above).collect();
-    if let Some(title) = above.iter().find(|line| line.contains(char::is_alphanumeric) && !is_hint(line)) {
-        let first = quoted(title.trim());
-        content.notes.push(format!("the lines above the header are not imported; the first is {first}"));
+    if let Some(index) = above.iter().position(|line| layout.is_like_a_row(line)) {
+        bail!(
+            "line {}: this row is above the header; move it below, or begin it with `{COMMENT}` if it is a title",
+            index + 1
+        );
     }
     let header = if layout.header.is_empty() { "" } else { lines.next().unwrap_or_default() };
     ensure!(
@@ -79,7 +87,10 @@ fn read_rows(body: &str, mut line: usize, layout: &Layout, content: &mut Content
     let mut reader = reader(body, layout.delimiter);
     let mut row = StringRecord::new();
     let mut offset = 0;
-    let mut first_skipped = None;
+    let mut open = OpenExports::default();
+    if layout.mark.is_some() {
+        open.add(Mark::Start);
+    }
     while reader.read_record(&mut row)? {
         let end = usize::try_from(reader.position().byte())?;
         let source = body.get(offset..end).unwrap_or_default();
@@ -92,18 +103,29 @@ fn read_rows(body: &str, mut line: usize, layout: &Layout, content: &mut Content
         if row.iter().all(|cell| cell.trim().is_empty()) {
             continue;
         }
-        if layout.is_header(&row) || raw.starts_with(COMMENT) || (row.len() == 1 && raw.starts_with('#')) {
-            first_skipped.get_or_insert(row_line);
+        if raw.starts_with(COMMENT) || (row.len() == 1 && raw.starts_with('#')) {
             continue;
         }
-        content.add(layout.pair(&row, row_line).with_context(|| format!("line {row_line}"))?)?;
+        // Files that were joined repeat their header.
+        if layout.is_header(&row) {
+            if layout.mark.is_some() {
+                open.add(Mark::Start);
+            }
+            continue;
+        }
+
+        let place = || format!("line {row_line}");
+        if let Some(word) = filled_cell(&row, layout.mark) {
+            open.add(Mark::parse(word).with_context(place)?);
+        }
+        content.add(layout.pair(&row, row_line).with_context(place)?)?;
     }
-    if let Some(line) = first_skipped {
-        content
-            .notes
-            .push(format!("comments and repeated headers are not imported; the first is line {line}"));
-    }
-    Ok(())
+    open.check(&format!("the column `{}`", marks::FIELD))
+}
+
+/// Returns a cell without the spaces around it, unless it is missing or empty.
+fn filled_cell(row: &StringRecord, column: Option<usize>) -> Option<&str> {
+    Some(row.get(column?)?.trim()).filter(|cell| !cell.is_empty())
 }
 
 fn reader(text: &str, delimiter: u8) -> csv::Reader<&[u8]> {
@@ -153,6 +175,8 @@ fn find_header(text: &str, key_names: &[&str], value_names: &[&str]) -> Option<L
                     key: Column { text: key, base64: find("key_b64") },
                     value: Column { text: value, base64: find("value_b64") },
                     lease: find("lease"),
+                    mark: find(marks::FIELD),
+                    skips_other_columns: false,
                     header,
                 });
             }
@@ -185,6 +209,8 @@ fn without_header(text: &str) -> anyhow::Result<Layout> {
         key: Column { text: 0, base64: None },
         value: Column { text: 1, base64: None },
         lease: None,
+        mark: None,
+        skips_other_columns: false,
     })
 }
 
@@ -205,17 +231,24 @@ fn unpadded(cell: &str) -> &str {
 }
 
 impl Layout {
-    /// Refuses columns that are meant to have an effect, and notes the others that are not read.
-    fn check_header(&self, content: &mut Content) -> anyhow::Result<()> {
+    /// Returns the indexes of the columns that are read.
+    fn used_columns(&self) -> impl Iterator<Item = usize> {
+        let optional = [self.key.base64, self.value.base64, self.lease, self.mark];
+        [self.key.text, self.value.text].into_iter().chain(optional.into_iter().flatten())
+    }
+
+    fn is_used(&self, column: usize) -> bool {
+        self.used_columns().any(|used| used == column)
+    }
+
+    /// Refuses columns that repeat a name, or are meant to have an effect.
+    fn check_header(&self) -> anyhow::Result<()> {
         let line = self.lines_above + 1;
-        let used =
-            [Some(self.key.text), self.key.base64, Some(self.value.text), self.value.base64, self.lease];
-        let mut unused = Vec::new();
         for (index, name) in self.header.iter().enumerate() {
-            if name.is_empty() || used.contains(&Some(index)) {
+            if self.is_used(index) {
                 continue;
             }
-            if used.iter().flatten().any(|used| self.header[*used].eq_ignore_ascii_case(name)) {
+            if self.used_columns().any(|used| self.header[used].eq_ignore_ascii_case(name)) {
                 bail!("line {line}: two columns are named {}", quoted(name));
             }
             if REFUSED_NAMES.iter().any(|refused| refused.eq_ignore_ascii_case(name)) {
@@ -223,12 +256,15 @@ impl Layout {
                     "line {line}: the column `{name}` would have no effect; `import` sets only keys and values"
                 );
             }
-            unused.push(quoted(name));
-        }
-        if !unused.is_empty() {
-            content.notes.push(format!("these columns are not imported: {}", unused.join(", ")));
         }
         Ok(())
+    }
+
+    /// Returns whether a line above the header has a key and a value, which a title has not.
+    fn is_like_a_row(&self, line: &str) -> bool {
+        let row = cells(line, self.delimiter);
+        let is_filled = |column: Column| filled_cell(&row, Some(column.text)).is_some();
+        !line.starts_with(COMMENT) && is_filled(self.key) && is_filled(self.value)
     }
 
     fn is_header(&self, row: &StringRecord) -> bool {
@@ -250,11 +286,24 @@ impl Layout {
             "the row has more than {width} cells; put a value that contains {} in double quotes",
             quoted([self.delimiter])
         );
+        let is_left_out =
+            |column: &usize| !self.is_used(*column) && filled_cell(row, Some(*column)).is_some();
+        if !self.skips_other_columns
+            && let Some(column) = (0..width).find(is_left_out)
+        {
+            bail!(
+                "column {} would be left out; if you mean that, pass --columns {},{}",
+                column + 1,
+                self.header[self.key.text],
+                self.header[self.value.text]
+            );
+        }
+
         let key = self.key.read(row, unpadded).context("the key")?;
         let value =
             if self.is_padded { self.value.read(row, unpadded) } else { self.value.read(row, |it| it) };
-        let lease = self.lease.and_then(|index| row.get(index)).map(str::trim).filter(|id| !id.is_empty());
-        let lease = lease.map(str::parse::<LeaseId>).transpose()?.map(|LeaseId(id)| id);
+        let lease =
+            filled_cell(row, self.lease).map(str::parse::<LeaseId>).transpose()?.map(|LeaseId(id)| id);
         Ok(Pair { key, value: value.context("the value")?, lease: lease.filter(|id| *id != 0), line })
     }
 }
@@ -274,15 +323,10 @@ impl Column {
 
 pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
     let needs_base64 = |pair: &Pair| key_cell(&pair.key).is_none() || text_cell(&pair.value).is_none();
-    // With two columns, the reader would take this row for a repeated header.
-    let is_like_header = |pair: &Pair| {
-        pair.key.eq_ignore_ascii_case(b"key")
-            && pair.value_text().is_ok_and(|it| it.trim().eq_ignore_ascii_case("value"))
-    };
-    let width = if pairs.iter().any(|pair| needs_base64(pair) || is_like_header(pair)) { 4 } else { 2 };
+    let width = if pairs.iter().any(needs_base64) { 4 } else { 2 };
     let mut writer = Writer::from_writer(Vec::new());
-    writer.write_record(&["key", "value", "key_b64", "value_b64"][..width])?;
-    for Pair { key, value, .. } in pairs {
+    writer.write_record(["key", "value", "key_b64", "value_b64"][..width].iter().chain([&marks::FIELD]))?;
+    for (number, Pair { key, value, .. }) in (1..).zip(pairs) {
         let mut row: [Cow<'_, str>; 4] = Default::default();
         match key_cell(key) {
             Some(cell) => row[0] = cell,
@@ -293,7 +337,8 @@ pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
             None => row[3] = guarded(base64(value).into()),
         }
 
-        writer.write_record(row[..width].iter().map(|cell| cell.as_bytes()))?;
+        let mark = if number == pairs.len() { Mark::End.word() } else { "" };
+        writer.write_record(row[..width].iter().map(|cell| cell.as_bytes()).chain([mark.as_bytes()]))?;
     }
     Ok(writer.into_inner().map_err(|error| error.into_error())?)
 }

@@ -4,12 +4,12 @@ use std::ffi::OsStr;
 use std::fmt;
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::ValueEnum;
 
 use super::json_parser::Parser;
 use super::tree::{Kind, Member};
-use super::{csv, dotenv, lines};
+use super::{csv, dotenv, lines, marks};
 use crate::cli::io::output::from_base64;
 
 /// Format of keys and values in a file.
@@ -58,8 +58,13 @@ impl FileFormat {
     }
 
     /// Returns whether the format is JSON, which is invalid if its end is missing.
-    pub(crate) fn is_json(self) -> bool {
+    pub(super) fn is_json(self) -> bool {
         matches!(self, Self::Jsonl | Self::Json | Self::Consul | Self::Etcd)
+    }
+
+    /// Returns whether an export in this format begins and ends with a comment.
+    pub(super) fn is_marked_by_comments(self) -> bool {
+        matches!(self, Self::Yaml | Self::Toml | Self::Properties | Self::Env)
     }
 
     /// Returns whether a file of this format tells which keys have a lease.
@@ -85,7 +90,8 @@ pub(super) fn of_file(path: &Path, text: &str) -> anyhow::Result<FileFormat> {
         // It has no keys, and only this format reads any blank lines and comments.
         return Ok(FileFormat::Env);
     };
-    match FileFormat::of_name(path) {
+    let marked = marks::format_name(text).and_then(|name| FileFormat::from_str(name, false).ok());
+    match FileFormat::of_name(path).or(marked) {
         Some(FileFormat::Json) => of_json(text, true),
         Some(format) => Ok(format),
         None if first.trim_start().starts_with(['{', '[']) => of_json(text, false),
@@ -129,6 +135,10 @@ fn of_json(text: &str, is_json_name: bool) -> anyhow::Result<FileFormat> {
     let mut shape = Shape::default();
     parser.members(|parser, name| shape.read(parser, &name))?;
     let is_one_line = parser.line() == first_line;
+    ensure!(
+        !(shape.is_error() && is_one_line),
+        "it is the error message of a command that has failed; if these are your keys, pass --format json"
+    );
     if shape.is_etcd() {
         return Ok(FileFormat::Etcd);
     }
@@ -160,6 +170,9 @@ struct Shape {
     has_etcd_header: bool,
     has_etcd_keys: bool,
     has_other_than_etcd: bool,
+    has_message: bool,
+    has_error_code: bool,
+    has_other_than_error: bool,
 }
 
 impl Shape {
@@ -169,14 +182,25 @@ impl Shape {
         self.has_found |= name == "found";
         self.has_other_than_line |= !lines::FIELDS.contains(&name);
         self.has_other_than_etcd |= !matches!(name, "header" | "kvs" | "more" | "count");
+        self.has_message |= name == "message";
+        self.has_error_code |= matches!(name, "error" | "code");
+        self.has_other_than_error |= !matches!(name, "error" | "code" | "message" | "details");
         self.has_etcd_keys |= name == "kvs" && parser.peek() == Some(b'[');
         if name != "header" {
             return parser.skip();
         }
-        // An answer without keys has only this. `export` writes no numbers, so its objects never match.
-        let is_revision = |it: &Member<'_>| it.name == "revision" && matches!(it.node.kind, Kind::Literal(_));
-        self.has_etcd_header = matches!(parser.node()?.kind, Kind::Map(all) if all.iter().any(is_revision));
+        // An answer without keys has only this. etcd's gateway writes the revision as a string, as `export` does with
+        // all values, so its answer is recognized by the cluster's id.
+        let is_of_etcd = |it: &Member<'_>| {
+            it.name == "cluster_id" || (it.name == "revision" && matches!(it.node.kind, Kind::Literal(_)))
+        };
+        self.has_etcd_header = matches!(parser.node()?.kind, Kind::Map(all) if all.iter().any(is_of_etcd));
         Ok(())
+    }
+
+    /// Returns whether the object is a failure, as `--output json` and the HTTP APIs report it.
+    fn is_error(&self) -> bool {
+        self.has_message && self.has_error_code && !self.has_other_than_error
     }
 
     fn is_etcd(&self) -> bool {

@@ -18,39 +18,54 @@ struct Entry {
     lease: Option<i64>,
 }
 
-/// Reads the output of one or several commands. `is_named` is true if the user has named the format.
-pub(super) fn read(text: &str, is_named: bool, content: &mut Content) -> anyhow::Result<()> {
+/// Reads the output of one or several commands.
+pub(super) fn read(text: &str, content: &mut Content) -> anyhow::Result<()> {
     let mut parser = Parser::new(text);
-    let mut has_values = false;
-    let mut has_count = false;
     while parser.peek().is_some() {
-        parser.members(|parser, name| match name.as_ref() {
-            "kvs" => parser.elements(|parser| {
-                let record = Record::read(parser, FIELDS)?;
-                has_values |= record.field("value").is_some();
-                content.add(pair(&record)?)
-            }),
-            "more" => {
-                if parser.node()?.value()? == "true" {
-                    content
-                        .notes
-                        .push("the file has only the first keys: etcdctl ran with --limit".to_owned());
-                }
-                Ok(())
-            }
-            "count" => {
-                has_count |= parser.node()?.value()? != "0";
-                Ok(())
-            }
-            "header" => parser.skip(),
-            name => bail!("line {}: `etcdctl get` prints no field {}", parser.line(), quoted(name)),
-        })?;
+        read_response(&mut parser, content)?;
     }
-    ensure!(!has_count || !content.pairs.is_empty(), "it has only a count: run etcdctl without --count-only");
-    // etcd omits an empty value, so this cannot be told from a file whose values are all empty.
+    Ok(())
+}
+
+/// Reads the output of one command, which must have all keys of its range, with their values.
+fn read_response(parser: &mut Parser<'_>, content: &mut Content) -> anyhow::Result<()> {
+    let mut key_count: u64 = 0;
+    let mut range_count = 0;
+    let mut has_more = false;
+    let mut has_values = false;
+    parser.members(|parser, name| match name.as_ref() {
+        "kvs" => parser.elements(|parser| {
+            let record = Record::read(parser, FIELDS)?;
+            key_count += 1;
+            has_values |= record.field("value").is_some();
+            content.add(pair(&record)?)
+        }),
+        "more" => {
+            has_more = parser.node()?.value()? == "true";
+            Ok(())
+        }
+        "count" => {
+            let node = parser.node()?;
+            let count = String::from_utf8_lossy(&node.value()?).parse().ok();
+            range_count =
+                count.with_context(|| format!("line {}: `count` must be a whole number", node.line))?;
+            Ok(())
+        }
+        "header" => parser.skip(),
+        name => bail!("line {}: `etcdctl get` prints no field {}", parser.line(), quoted(name)),
+    })?;
+
+    ensure!(!has_more, "it has only the first keys, as `more` says: run etcdctl without --limit");
     ensure!(
-        has_values || is_named || content.pairs.is_empty(),
-        "no key has a value, as after `etcdctl get --keys-only`; if all values are empty, pass --format etcd"
+        key_count >= range_count,
+        "it has only {key_count} of the {range_count} keys that `count` names: run etcdctl without --limit and \
+         --count-only, or remove `count` if you left keys out on purpose"
+    );
+    // etcd omits an empty value, so this cannot be told from a range whose values are all empty.
+    ensure!(
+        has_values || key_count == 0,
+        "no key has a value, as after `etcdctl get --keys-only`; if all values are empty, add them with \
+         `jq '.kvs[].value = \"\"'`"
     );
     Ok(())
 }

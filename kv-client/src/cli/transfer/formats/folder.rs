@@ -41,7 +41,6 @@ impl Walk {
         for entry in entries {
             let key = key.join(entry.file_name());
             if is_left_out(entry.file_name().as_bytes()) {
-                self.content.notes.push(format!("{} is not imported", shown(&key)));
                 continue;
             }
             let is_link = entry.file_type()?.is_symlink();

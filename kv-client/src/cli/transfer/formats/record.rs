@@ -34,6 +34,11 @@ impl<'a> Record<'a> {
         Ok(Self { line, members })
     }
 
+    /// Returns whether the object has a field, which may be null.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.members.iter().any(|member| member.name == name)
+    }
+
     /// Returns a field, unless it is missing or null.
     pub(super) fn field(&self, name: &str) -> Option<&Node<'a>> {
         let member = self.members.iter().find(|member| member.name == name)?;
