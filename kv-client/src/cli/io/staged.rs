@@ -1,4 +1,4 @@
-//! File or folder of an export. It is written under a temporary name, and gets its own only when it is complete.
+//! File or folder that is written under a temporary name, and gets its own only when it is complete.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -6,6 +6,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use kv_client::ownership;
 
 use super::platform::sync_files;
 
@@ -21,35 +22,49 @@ pub(crate) struct Staged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     NewFile,
-    /// File that takes the place of an existing one.
+    /// File that may take the place of an existing one.
     AnyFile,
+    /// Folder that may take the place of an empty one.
     Folder,
 }
 
 impl Staged {
-    /// Creates the temporary file or folder beside `path`. Only its owner may read it, since values can be secrets.
-    pub(crate) fn create(path: &Path, kind: Kind, random: u64) -> anyhow::Result<Self> {
-        // This drops a slash at the end, with which the system would follow a link.
-        let path: PathBuf = path.components().collect();
+    /// Creates the temporary file or folder beside `path`, or beside its target if it is a symbolic link.
+    ///
+    /// It has the owner, group and mode of the one that it will replace. A new one gets `mode`, less the umask.
+    pub(crate) fn create(path: &Path, kind: Kind, mode: u32, random: u64) -> anyhow::Result<Self> {
+        // This drops a slash at the end.
+        let mut path: PathBuf = path.components().collect();
         ensure!(path.file_name().is_some(), "name a new file or directory");
-        match (fs::symlink_metadata(&path), kind) {
-            (Err(error), _) if error.kind() == io::ErrorKind::NotFound => {}
-            (Err(error), _) => return Err(error.into()),
-            (Ok(found), Kind::Folder) => {
+        if path.is_symlink() {
+            path = fs::canonicalize(&path).context("cannot follow the link")?;
+        }
+        let replaced = match fs::metadata(&path) {
+            Ok(found) => Some(found),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(error.into()),
+        };
+        match (&replaced, kind) {
+            (Some(found), Kind::Folder) => {
                 let is_empty = found.is_dir() && fs::read_dir(&path)?.next().is_none();
                 ensure!(is_empty, "it exists already; name a new or an empty directory");
             }
-            // A rename would replace the link or the device itself.
-            (Ok(found), _) if !found.is_file() => bail!("it exists already, and is not a regular file"),
-            (Ok(_), Kind::NewFile) => bail!("it exists already; --force replaces it"),
-            (Ok(_), Kind::AnyFile) => {}
+            // A rename would replace the device itself.
+            (Some(found), _) if !found.is_file() => bail!("it exists already, and is not a regular file"),
+            (Some(_), Kind::NewFile) => bail!("it exists already; --force replaces it"),
+            (Some(_), Kind::AnyFile) | (None, _) => {}
         }
-        let part = path.with_file_name(format!(".kv-export-{random:016x}.part"));
+
+        let part = path.with_file_name(format!(".kv-client-{random:016x}.part"));
         let handle = match kind {
-            Kind::Folder => DirBuilder::new().mode(0o700).create(&part).and_then(|()| File::open(&part))?,
-            _ => OpenOptions::new().write(true).create_new(true).mode(0o600).open(&part)?,
+            Kind::Folder => DirBuilder::new().mode(mode).create(&part).and_then(|()| File::open(&part))?,
+            _ => OpenOptions::new().write(true).create_new(true).mode(mode).open(&part)?,
         };
-        Ok(Self { path, part, handle, kind })
+        let staged = Self { path, part, handle, kind };
+        if let Some(replaced) = &replaced {
+            ownership::inherit(&staged.handle, replaced)?;
+        }
+        Ok(staged)
     }
 
     pub(crate) fn file(&self) -> &File {
@@ -89,5 +104,42 @@ impl Drop for Staged {
             Kind::Folder => fs::remove_dir_all(&self.part),
             _ => fs::remove_file(&self.part),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+
+    use super::*;
+
+    fn access(path: &Path) -> (u32, u32, u32) {
+        let found = fs::metadata(path).unwrap();
+        (found.uid(), found.gid(), found.mode())
+    }
+
+    #[test]
+    fn a_replacement_keeps_the_owner_the_mode_and_a_link() {
+        let folder = tempfile::tempdir().unwrap();
+        for kind in [Kind::AnyFile, Kind::Folder] {
+            let path = folder.path().join(format!("{kind:?}"));
+            let link = path.with_extension("link");
+            symlink(&path, &link).unwrap();
+            if kind == Kind::Folder { fs::create_dir(&path) } else { fs::write(&path, "old") }.unwrap();
+            // Only root can give a file away. For other users, this tests the mode.
+            let _ = chown(&path, Some(1234), Some(5678));
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o750)).unwrap();
+            let before = access(&path);
+
+            let staged = Staged::create(&link, kind, 0o700, 7).unwrap();
+            if kind == Kind::AnyFile {
+                staged.file().write_all(b"new").unwrap();
+            }
+            staged.publish().unwrap();
+            assert_eq!(access(&path), before);
+            assert!(link.is_symlink());
+        }
+        assert_eq!(fs::read(folder.path().join("AnyFile")).unwrap(), b"new");
     }
 }

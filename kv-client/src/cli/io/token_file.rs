@@ -1,13 +1,14 @@
 //! Token file of a write. It is written before the write is sent, so that the outcome can be resolved after a
 //! crash.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
-use kv_client::{Token, TokenError};
+use kv_client::{Token, TokenError, ownership};
 
 use super::input;
+use super::staged::{Kind, Staged};
 use crate::cli::Exit;
 
 /// Token file of the write that this command sends.
@@ -18,6 +19,8 @@ use crate::cli::Exit;
 pub(crate) struct TokenFile {
     path: PathBuf,
     file: Option<File>,
+    /// Owner and mode of the file that was removed, which the new one gets.
+    replaced: Option<Metadata>,
 }
 
 impl TokenFile {
@@ -31,7 +34,7 @@ impl TokenFile {
         // Keep a symbolic link, and replace only its target, which may not exist yet.
         let target = fs::read_link(path).map(|target| path.parent().unwrap_or(path).join(target));
         let path = fs::canonicalize(path).or(target).unwrap_or_else(|_| path.to_owned());
-        let new = Self { path, file: None };
+        let mut new = Self { path, file: None, replaced: None };
         let found = match fs::metadata(&new.path) {
             Ok(found) => found,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((new, None)),
@@ -50,6 +53,7 @@ impl TokenFile {
         let token = text.strip_suffix("\n\n").and_then(|token| token.parse().ok());
         fs::remove_file(&new.path)?;
         new.sync_folder()?;
+        new.replaced = Some(found);
         Ok((new, token))
     }
 
@@ -58,20 +62,15 @@ impl TokenFile {
     /// # Errors
     /// Fails if the file cannot be written.
     pub(crate) fn save(&mut self, token: &Token, random: u64) -> io::Result<()> {
-        let mut part = self.path.clone().into_os_string();
-        part.push(format!(".{random:016x}"));
-        let part = PathBuf::from(part);
-        let mut file = OpenOptions::new().write(true).create_new(true).open(&part)?;
-        let saved = writeln!(file, "{token}")
-            .and_then(|()| file.sync_all())
-            .and_then(|()| fs::rename(&part, &self.path))
-            .and_then(|()| self.sync_folder());
-        if saved.is_err() {
-            // Only the first error is reported.
-            let _ = fs::remove_file(&part);
+        let staged = Staged::create(&self.path, Kind::AnyFile, 0o666, random).map_err(io::Error::other)?;
+        let mut file = staged.file().try_clone()?;
+        if let Some(replaced) = &self.replaced {
+            ownership::inherit(&file, replaced)?;
         }
+        writeln!(file, "{token}")?;
+        staged.publish().map_err(io::Error::other)?;
         self.file = Some(file);
-        saved
+        Ok(())
     }
 
     /// Marks the outcome as received. Writes to the open file, since another command may have taken over its
@@ -109,6 +108,8 @@ const TOKEN_FILE_SIZE_MAX: u64 = 4_096;
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     const TOKEN: Token = Token { cluster: 1, session: 2, sequence: 3, expires_ms: 4 };
@@ -148,6 +149,16 @@ mod tests {
         }
         fs::write(&path, "kv1-cut").unwrap();
         assert!(TokenFile::take_over(&path).is_ok(), "a token that an editor damaged");
+    }
+
+    #[test]
+    fn a_token_file_keeps_its_mode() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("token");
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o660)).unwrap();
+        TokenFile::take_over(&path).unwrap().0.save(&TOKEN, 7).unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o660);
     }
 
     #[test]

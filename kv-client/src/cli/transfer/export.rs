@@ -193,12 +193,14 @@ impl Export {
             _ if self.force => Kind::AnyFile,
             _ => Kind::NewFile,
         };
+        // Values can be secrets.
+        let mode = if kind == Kind::Folder { 0o700 } else { 0o600 };
         match self.path() {
             None if kind == Kind::Folder => Err(Failed::Usage("name the directory with --file")),
             None => Ok(None),
-            Some(path) => match Staged::create(path, kind, context.runtime.random_u64()) {
+            Some(path) => match Staged::create(path, kind, mode, context.runtime.random_u64()) {
                 Ok(target) => Ok(Some(target)),
-                Err(error) => Err(self.file_error(error)),
+                Err(error) => Err(self.file_error(format_args!("{error:#}"))),
             },
         }
     }

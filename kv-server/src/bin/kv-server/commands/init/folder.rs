@@ -155,7 +155,7 @@ impl Folder {
         Ok(())
     }
 
-    /// Replaces public files with these texts. Returns the folder that keeps the old ones.
+    /// Replaces public files with these texts. Each keeps its owner and mode. Returns the folder that keeps the old ones.
     pub(super) fn replace(&self, files: &[(PathBuf, String)], now_ms: u64) -> Result<PathBuf, Exit> {
         let kept = Path::new(REPLACED).join(calendar::rfc3339(now_ms).replace(':', ""));
         let staging = self.staging()?;
@@ -164,6 +164,7 @@ impl Folder {
             if self.path.join(file).exists() {
                 let old = self.parse(file, Content::Public, |text| Ok(text.to_owned()))?;
                 staging.write(&kept.join(file), &old, Content::Public)?;
+                staging.inherit(file, &self.path)?;
             }
         }
         // The copies come first, so that an interruption loses nothing.
@@ -229,6 +230,14 @@ impl Staging {
             File::open(parent)?.sync_all()
         };
         write().map_err(at(&path))
+    }
+
+    /// Gives a file the owner and mode of the one at the same place in `folder`.
+    fn inherit(&self, file: &Path, folder: &Path) -> Result<(), Exit> {
+        let replaced = folder.join(file);
+        let inherit =
+            || kv_client::ownership::inherit(&File::open(self.0.join(file))?, &fs::metadata(&replaced)?);
+        inherit().map_err(at(&replaced))
     }
 
     /// Moves a file or a folder to the same place in `folder`.
