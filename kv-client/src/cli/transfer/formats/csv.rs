@@ -120,6 +120,10 @@ fn read_rows(body: &str, mut line: usize, layout: &Layout, content: &mut Content
         }
         content.add(layout.pair(&row, row_line).with_context(place)?)?;
     }
+    // A table without rows has no place for the end mark, and is refused for having no keys.
+    if content.pairs.is_empty() {
+        return Ok(());
+    }
     open.check(&format!("the column `{}`", marks::FIELD))
 }
 

@@ -336,7 +336,7 @@ fn what_is_written_is_read_back_exactly_or_refused() {
         let rounds = sweep::pick(300, 1_500);
         for round in 0..rounds {
             let mut pairs = Vec::new();
-            for index in 0..=random.below(3) {
+            for index in 0..random.below(4) {
                 let key = match format {
                     Env if round % 2 == 0 => format!("K{index}").into_bytes(),
                     _ if round == 1 => ["\"".repeat(2_000), "/k".repeat(500)].concat().into_bytes(),
@@ -345,9 +345,6 @@ fn what_is_written_is_read_back_exactly_or_refused() {
                 pairs.push(Pair::new(0, key, tricky(&mut random, 5)));
             }
             pairs.retain(|pair| !pair.key.is_empty());
-            if pairs.is_empty() {
-                continue;
-            }
             pairs.sort_by(|a, b| a.key.cmp(&b.key));
             pairs.dedup_by(|a, b| a.key == b.key);
             let Ok(bytes) = write(format, &pairs, 7) else {
