@@ -1,7 +1,7 @@
 //! Command line: global flags, and one module per command, each with its arguments and `run`.
 //!
 //! Modules, each of which uses only earlier ones:
-//! - `io`, `usage`, `common`: arguments and output, help and tips, and what commands share
+//! - `io`, `usage`, `common`: arguments and output, help and errors, and what commands share
 //! - `keys`, `watches`, `locks`, `transfer`, `flow`: commands for applications
 //! - `cluster`, `users`, `bench`: commands for operators
 //! - `about`: version, manual pages and completions
@@ -52,7 +52,8 @@ use self::watches::{audit, watch};
     name = "kv-client",
     version = plant::version(env!("CARGO_PKG_VERSION")),
     max_term_width = 100,
-    after_help = EXIT_CODES
+    after_help = EXIT_CODES,
+    mut_subcommands = usage::hyphens::with_negative_numbers
 )]
 struct Arguments {
     #[command(flatten)]

@@ -1,10 +1,8 @@
-//! Guidance on the command line: the overview in `--help`, and tips for words that were meant differently.
+//! The command line: words that begin with a hyphen, error messages, and the overview in `--help`.
 
-mod guesses;
+pub(super) mod hyphens;
 pub(super) mod mistakes;
 pub(super) mod overview;
 pub(super) mod patterns;
-mod spelling;
 #[cfg(test)]
 mod tests;
-mod words;

@@ -440,11 +440,11 @@ async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
         (&["list", "b/", "--prefix", "a/"], 2, "cannot be used with '--prefix <PREFIX>'"),
         (&["bench", "--value-size", "3MiB"], 2, "must be a size of at most 2MiB"),
         (&["--endpoints", "nonsense", "get", "k"], 2, "bad address `nonsense`"),
-        (&["get", "k", "--timeout", "soon"], 2, "soon"),
+        (&["get", "k", "--timeout", "soon"], 2, "for '--timeout <TIME>': must be"),
         (&["cas", "k", "v"], 2, "the new value is missing"),
         (&["cas", "k", "a", "b", "--absent"], 2, "there is no expected value"),
         (&["cas", "k"], 2, "the new value is missing"),
-        (&["cas", "k", "a", "b", "c"], 2, "unexpected argument 'c'"),
+        (&["cas", "k", "a", "b", "c"], 2, "unexpected argument"),
         (&["resolve", "kv1-nonsense"], 2, "71 characters"),
         (&["resolve"], 2, "no token"),
         (&["resolve", "--token-file", "/does/not/exist"], 2, "no write was sent with it"),
@@ -467,16 +467,32 @@ async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn text_that_looks_like_an_option_is_stored_and_named() {
+async fn text_that_looks_like_an_option_is_stored_only_after_two_hyphens() {
     let real = Real::start();
-    let named = real.run(&["put", "flag", "--tll=5s"]).await;
-    named.says(0, "`--tll` is read as text; the option is `--ttl`");
+    real.run(&["put", "flag", "--tll=5s"]).await.says(2, "unexpected argument '--tll'");
+    real.run(&["put", "flag", "-host"]).await.says(2, "unexpected argument");
+    assert_eq!(real.table.calls(1, "write"), 0);
     let silent = real.run(&["put", "--", "flag", "--tll=5s"]).await;
     assert_eq!((silent.code, &*silent.stderr), (Some(0), ""));
     assert_eq!(real.run(&["get", "flag"]).await.text(), "--tll=5s\n");
-    let unknown = real.run(&["get", "--prefix"]).await;
-    assert_eq!(unknown.code, Some(3));
-    assert!(unknown.stderr.contains("`--prefix` is read as text; `kv-client list PREFIX"), "{unknown:?}");
+    assert_eq!(real.run(&["put", "-h"]).await.code, Some(0));
+}
+
+#[tokio::test]
+async fn a_wrong_command_line_is_refused_without_its_values() {
+    let lines: [&[&str]; 7] = [
+        &["put", "k", "two", "Zq8"],
+        &["put", "k", "-Zq8"],
+        &["put", "k", "--Zq8"],
+        &["put", "k", "--value=Zq8"],
+        &["put", "k", "-----BEGIN KEY-----\nZq8"],
+        &["put", "k", "v", "--keep-lease=Zq8"],
+        &["incr", "k", "Zq8"],
+    ];
+    for line in lines {
+        let refused = without_server(line).await;
+        assert!(refused.code == Some(2) && !refused.stderr.contains('Z'), "{line:?}: {refused:?}");
+    }
 }
 
 #[tokio::test]

@@ -110,7 +110,7 @@ async fn at_a_terminal_an_unknown_option_does_not_replace_a_value() {
     real.run(&["put", "cfg", "old"]).await;
     for line in ["put cfg --file=app.json", "put cfg --stdin </dev/null", "cas cfg old --stdin"] {
         let shown = on_terminal(&real, &format!("{line}; echo $?")).await;
-        assert!(shown.contains("@FILE") && shown.ends_with("\n2\n"), "{shown}");
+        assert!(shown.contains("unexpected argument") && shown.ends_with("\n2\n"), "{shown}");
     }
     assert_eq!(real.run(&["get", "cfg"]).await.text(), "old\n");
 

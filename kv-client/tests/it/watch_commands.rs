@@ -104,10 +104,10 @@ async fn a_prefix_is_written_in_the_same_ways_everywhere() {
     let first = revision(&real).await;
     let put = write(&real, &["put", "--", "--a/1", "v"]).await;
     let after = first.to_string();
-    for prefix in [["--", "--a/"], ["--prefix", "--a/"]] {
-        let watched = real.run(&[&["watch", "--after", &after, "--limit", "1"], &prefix[..]].concat()).await;
+    for prefix in [&["--", "--a/"][..], &["--prefix=--a/"]] {
+        let watched = real.run(&[&["watch", "--after", &after, "--limit", "1"], prefix].concat()).await;
         assert_eq!(watched.text(), format!("{put}\tput\t--a/1\tv\n"), "{watched:?}");
-        assert_eq!(real.run(&[&["list"], &prefix[..]].concat()).await.text(), "--a/1\n");
+        assert_eq!(real.run(&[&["list"], prefix].concat()).await.text(), "--a/1\n");
     }
     real.run(&["watch", "--limit", "0", "--", "./hook"]).await.says(0, "`./hook` is read as the prefix");
     let all = real.run(&["watch", "", "--after", &after, "--limit", "1", "--", "cat"]).await;

@@ -2,7 +2,6 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -10,8 +9,8 @@ use clap::{CommandFactory as _, FromArgMatches as _};
 
 use super::settings;
 use crate::cli::io::{input, output};
-use crate::cli::usage::mistakes::{self, Lookalike};
 use crate::cli::usage::overview::with_overview;
+use crate::cli::usage::{hyphens, mistakes};
 use crate::cli::{Arguments, Command, Exit};
 
 /// Parses the command line, and the environment and the settings file for missing flags. An empty variable counts
@@ -37,6 +36,7 @@ pub(crate) fn parse() -> Result<Arguments, Exit> {
     let typed = || Arguments::command().mut_args(|flag| flag.env(Resettable::Reset));
     let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let parsed = command.try_get_matches_from_mut(env::args_os()).map_err(|error| match error.kind() {
+        ErrorKind::DisplayHelp if hyphens::has_false_help(&words) => mistakes::unexpected(&command),
         // Only a command that prints the overview pays for its layout.
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             with_overview(command.clone()).try_get_matches().err().unwrap_or(error)
@@ -46,7 +46,7 @@ pub(crate) fn parse() -> Result<Arguments, Exit> {
         kind => {
             // The usage in an error must not have flags that only the environment sets.
             let same = typed().try_get_matches().err().filter(|typed| typed.kind() == kind);
-            mistakes::advise(same.unwrap_or(error), typed(), &words)
+            mistakes::without_values(same.unwrap_or(error), &words)
         }
     });
     let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
@@ -58,13 +58,6 @@ pub(crate) fn parse() -> Result<Arguments, Exit> {
         }
         if error.use_stderr() { Exit::Usage } else { Exit::Done }
     })?;
-    if let Some(lookalike) = Lookalike::find(&command, &matches, &words) {
-        // Scripts may rely on passing any text. Stdin does not tell them from people, who also pipe values in.
-        if io::stderr().is_terminal() {
-            return Err(Exit::Usage.because(lookalike.refusal()));
-        }
-        output::note(lookalike.warning());
-    }
     if matches!(arguments.command, Command::Remote(_)) {
         settings::apply(&mut arguments.global, &matches)?;
     }

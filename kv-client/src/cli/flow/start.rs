@@ -22,7 +22,7 @@ pub(super) struct Start {
     /// Id of the flow
     id: String,
     /// Input as JSON; `-` for stdin, `@FILE` for a file [default: null]
-    #[arg(value_name = "JSON", allow_hyphen_values = true)]
+    #[arg(value_name = "JSON")]
     input: Option<OsString>,
 }
 

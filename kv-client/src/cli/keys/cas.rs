@@ -24,13 +24,12 @@ use crate::cli::{Arguments, Exit};
        kv-client cas [OPTIONS] <KEY> --absent <NEW>")]
 pub(crate) struct Cas {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// Expected value, as in `put`. Leave it out with --rev or --absent
-    #[arg(allow_hyphen_values = true, value_name = "EXPECT")]
+    #[arg(value_name = "EXPECT")]
     first: Option<OsString>,
     /// New value, as in `put` (required)
-    #[arg(allow_hyphen_values = true, value_name = "NEW")]
+    #[arg(value_name = "NEW")]
     second: Option<OsString>,
     /// Expect that the key was last written at this revision (`mod_rev` of `get --output json`); 0 if it does
     /// not exist

@@ -21,16 +21,16 @@ use crate::cli::usage::patterns;
        kv-client delete [OPTIONS] --from <KEY> --to <KEY>")]
 pub(crate) struct Delete {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true, required_unless_present_any = ["prefix", "from", "to"])]
+    #[arg(required_unless_present_any = ["prefix", "from", "to"])]
     key: Option<OsString>,
     /// Remove all keys that begin with PREFIX
-    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["key", "from", "to"])]
+    #[arg(long, conflicts_with_all = ["key", "from", "to"])]
     prefix: Option<OsString>,
     /// Remove all keys from this one on
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "key")]
+    #[arg(long, value_name = "KEY", conflicts_with = "key")]
     from: Option<OsString>,
     /// Remove all keys before this one, without it
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true, conflicts_with = "key")]
+    #[arg(long, value_name = "KEY", conflicts_with = "key")]
     to: Option<OsString>,
     #[command(flatten)]
     trace: TraceFlag,

@@ -17,7 +17,6 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(crate) struct Du {
     /// Only keys that begin with PREFIX, grouped up to the next separator; all keys if omitted
-    #[arg(allow_hyphen_values = true)]
     prefix: Option<OsString>,
     /// Show the N largest, up to 500
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = input::number(1..=u64::from(SpaceRequest::LIMIT_MAX)))]

@@ -22,7 +22,6 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(crate) struct Get {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// Print exactly the bytes of the value, without a newline after them
     #[arg(long)]

@@ -24,7 +24,6 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(crate) struct History {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// Stop after N versions
     #[arg(long, value_name = "N", value_parser = input::number(0..=u64::MAX))]

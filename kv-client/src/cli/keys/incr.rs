@@ -23,13 +23,13 @@ pub(crate) struct Incr {
     /// Key, 1 to 4096 bytes
     key: OsString,
     /// Number to add; a negative one subtracts
-    #[arg(default_value_t = 1, allow_negative_numbers = true)]
+    #[arg(default_value_t = 1)]
     by: i64,
     /// Change nothing, and exit with 4, if the new value would be below this
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    #[arg(long, value_name = "NUMBER")]
     min: Option<i64>,
     /// Change nothing, and exit with 4, if the new value would be above this
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    #[arg(long, value_name = "NUMBER")]
     max: Option<i64>,
     /// If this creates the key, remove it after this time, as in 30s or 2h. Later increments do not extend the time
     #[arg(long, value_name = "TIME", value_parser = input::ttl)]

@@ -21,10 +21,8 @@ use crate::cli::io::trace_id::TraceFlag;
 #[derive(Debug, Args)]
 pub(crate) struct Put {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// Value, up to 2 MiB; `-` reads it from stdin, `@FILE` from a file, byte for byte
-    #[arg(allow_hyphen_values = true)]
     value: OsString,
     #[command(flatten)]
     lease: LeaseFlags,

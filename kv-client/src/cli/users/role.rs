@@ -73,10 +73,8 @@ enum Allowed {
 #[derive(Debug, Args)]
 struct Keys {
     /// Key, or the first one of a range
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// End of the range, which is not part of it
-    #[arg(allow_hyphen_values = true)]
     range_end: Option<OsString>,
     /// All keys that begin with KEY; every key if it is empty
     #[arg(long, conflicts_with_all = ["range_end", "from_key"])]

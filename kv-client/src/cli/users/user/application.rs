@@ -23,7 +23,7 @@ pub(super) struct Application {
     /// Name of the user
     name: String,
     /// Keys that it may read and change, by a new role with its name. Can be repeated
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long)]
     prefix: Vec<OsString>,
     /// It may only read them
     #[arg(long, conflicts_with = "role")]
