@@ -276,9 +276,11 @@ class AsyncClient:
             done, values = await self._increment(transaction, steps, token, timeout)
             return Committed(done.revision, done.existed(), dict(zip(keys, values)))
         transaction = to_transaction(when, put, delete, attach)
-        if isinstance(attach, int) or keeps_lease(transaction) or contract.has_guard(when):
+        plain = contract.txn(when, put, delete)
+        has_lease = isinstance(attach, int) or keeps_lease(transaction)
+        if has_lease or contract.has_guard(when) or not contract.fits_write(plain):
             return await self._write_transaction(transaction, token, timeout)
-        return await self._write(contract.txn(when, put, delete), token, timeout)
+        return await self._write(plain, token, timeout)
 
     async def new_token(self, *, timeout: Optional[float] = None) -> str:
         """Names a write before it is sent: `put(key, value, token=token)`. Saved first, the token tells what became of

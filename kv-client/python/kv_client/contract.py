@@ -108,18 +108,40 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_coun
         (to_key(key), to_bytes("value", value, VALUE_SIZE_MAX)) for key, value in puts.items()
     ]
     changes += [(to_key(key), None) for key in deletes]
-    count = len(conditions) + len(changes) + increment_count
-    if not 0 < count <= TXN_KEYS_MAX:
-        raise ValueError(f"the transaction names {count} keys; it must name 1 to {TXN_KEYS_MAX}")
+    operation_count = len(changes) + 2 * increment_count  # An increment is a get and a put.
+    if not conditions and not operation_count:
+        raise ValueError("the transaction is empty")
+    for name, count in (("conditions", len(conditions)), ("operations", operation_count)):
+        if count > TXN_KEYS_MAX:
+            raise ValueError(f"the transaction has {count} {name}, more than the limit of {TXN_KEYS_MAX}")
     for name, keys in (("when", [key for key, _ in conditions]), ("put and delete", [key for key, _ in changes])):
         twice = next((key for key in keys if keys.count(key) > 1), None)
         if twice:
             raise ValueError(f"the transaction names {twice!r} twice in {name}")
-    size = sum(len(key) + len(condition["v"] if "v" in condition else b"") for key, condition in conditions)
-    size += sum(len(key) + len(value or b"") for key, value in changes)
-    if size > TXN_SIZE_MAX:
+    body = {"i": conditions, "c": changes}
+    size = _txn_size(body)
+    if size > TXN_SIZE_MAX and (increment_count or not _is_cas(body)):
         raise ValueError(f"the transaction has {size} bytes of keys and values, more than the limit of {TXN_SIZE_MAX}")
-    return {"t": {"i": conditions, "c": changes}}
+    return {"t": body}
+
+
+def fits_write(operation: Any) -> bool:
+    """Returns whether a `txn` is within the limits of `kv.write`, which are lower than those of `kv.commit`."""
+    body = operation["t"]
+    return len(body["i"]) + len(body["c"]) <= TXN_KEYS_MAX and _txn_size(body) <= TXN_SIZE_MAX
+
+
+def _txn_size(body: Any) -> int:
+    expected = sum(len(key) + len(condition["v"] if "v" in condition else b"") for key, condition in body["i"])
+    return expected + sum(len(key) + len(value or b"") for key, value in body["c"])
+
+
+def _is_cas(body: Any) -> bool:
+    """Returns whether a transaction is one put with a condition on its key. Both values may have the maximum size."""
+    if len(body["i"]) != 1 or len(body["c"]) != 1:
+        return False
+    (tested, _), (key, value) = body["i"][0], body["c"][0]
+    return tested == key and value is not None
 
 
 def has_guard(when: Conditions) -> bool:

@@ -81,6 +81,16 @@ class Methods(unittest.TestCase):
         self.assertEqual(failed.exception.number, 2)
         self.assertEqual([entry[:2] for entry in self.kv.list("t/")], [(b"t/b", b"1"), (b"t/c", b"2")])
 
+    def test_a_transaction_may_reach_the_documented_limits(self):
+        keys = [f"job/{number}" for number in range(128)]
+        self.kv.txn(when=dict.fromkeys(keys), put=dict.fromkeys(keys, "new"))
+        self.assertEqual(len(list(self.kv.list("job/"))), 128)
+
+        largest = b"x" * (2 << 20)
+        self.kv.txn(when={"largest": None}, put={"largest": largest})
+        self.kv.txn(when={"largest": largest}, put={"largest": largest})
+        self.kv.delete("largest")
+
     def test_a_listing_of_many_pages(self):
         keys = [b"many/%04d" % number for number in range(1280)]
         for at in range(0, len(keys), 128):
@@ -311,9 +321,11 @@ class Misuse(unittest.TestCase):
             (lambda: kv.put("\ud800", ""), ValueError, "key is a text that UTF-8 cannot hold"),
             (lambda: kv.cas("k", 7, "1"), TypeError, r"Revision\(7\) is a revision"),
             (lambda: kv.cas("k", Revision(-1), "1"), ValueError, "condition must be a revision from 0"),
-            (lambda: kv.txn(), ValueError, "names 0 keys; it must name 1 to 128"),
-            (lambda: kv.txn(put={f"{n}": "" for n in range(129)}), ValueError, "names 129 keys"),
-            (lambda: kv.txn(put={f"{n}": "" for n in range(100_000)}), ValueError, "names 100000 keys"),
+            (lambda: kv.txn(), ValueError, "the transaction is empty"),
+            (lambda: kv.txn(put={f"{n}": "" for n in range(129)}), ValueError, "has 129 operations"),
+            (lambda: kv.txn(when={f"{n}": None for n in range(129)}), ValueError, "has 129 conditions"),
+            (lambda: kv.txn(delete=[*map(str, range(127))], increment={"n": 1}), ValueError, "has 129 operations"),
+            (lambda: kv.txn(put={f"{n}": "" for n in range(100_000)}), ValueError, "has 100000 operations"),
             (lambda: kv.txn(put={"a": "1"}, delete=[b"a"]), ValueError, "names b'a' twice"),
             (lambda: kv.txn(delete="abc"), TypeError, "delete must be a list of keys, not str"),
             (lambda: kv.txn(put=[("a", "1")]), TypeError, "put must be a dict with keys, not list"),
