@@ -30,7 +30,7 @@ def test_bounds_and_a_time_to_live(rig: Rig) -> None:
     bounded = '"increment": {"m": 1, "n": {"by": 1, "max": 7}}'
     cluster.kv("txn", stdin=f"{{{bounded}}}", code=4, says="`n` above the maximum of 7")
     assert cluster.kv("txn", "--output=json", stdin=f'{{{bounded}, "else": []}}').json()["branch"] == "else"
-    cluster.kv("txn", stdin='{"if": [{"key": "n", "value": "49", "is": ">"}]}', says="compares text")
+    cluster.kv("txn", stdin='{"if": [{"key": "n", "value": "49", "is": ">"}]}', code=2, says="a number as text")
     eventually("the counter expires", lambda: cluster.kv("get", "window", code=3))
 
 

@@ -51,7 +51,7 @@ def test_a_conditional_update_keeps_the_ttl_unless_told_otherwise(rig: Rig) -> N
 
 def test_a_ttl_is_shown_changed_and_removed(rig: Rig) -> None:
     kv = Cluster(rig, 1).up().kv
-    key, value = os.fsdecode(b"-\xff"), b"\0\xfe\n"
+    key, value = os.fsdecode(b"k\xff"), b"\0\xfe\n"
     for command in ["ttl", key], ["expire", key, "1h"], ["persist", key]:
         kv(*command, code=3, says="not found")
 
@@ -60,7 +60,7 @@ def test_a_ttl_is_shown_changed_and_removed(rig: Rig) -> None:
     lease = kv("expire", key, "2h", "--output=json", "--token-file=token").json()["lease"]
     kv("resolve", "--token-file=token")
     shown = kv("ttl", key, "--output=json").json()
-    assert (shown["key_b64"], shown["lease"], shown["ttl_ms"]) == ("Lf8=", lease, 7_200_000)
+    assert (shown["key_b64"], shown["lease"], shown["ttl_ms"]) == ("a/8=", lease, 7_200_000)
 
     kv("persist", key, says="committed")
     assert kv("persist", key, "--output=json").json() == {"unchanged": True}
@@ -75,19 +75,14 @@ def test_a_watch_tells_an_expiry_from_a_delete(rig: Rig) -> None:
     lines = kv("watch", "a", "--after", after, "--limit=3", "--output=json").stdout.splitlines()
     events = [json.loads(line) for line in lines]
     assert [(it["event"], it.get("expired")) for it in events] == [("delete", False), ("put", None), ("delete", True)]
-    kv("batch", stdin=json.dumps({**events[2], "op": "delete"}))
 
 
-def test_empty_input_is_reported_or_refused(rig: Rig) -> None:
+def test_only_an_argument_gives_an_empty_value(rig: Rig) -> None:
     kv = Cluster(rig, 1).up().kv
-    kv("put", "k", "1")
-    for command in ["put", "k", "-"], ["put", "k", "@/dev/null"], ["put", "k", ""], ["cas", "k", "1", "-"]:
-        kv(*command, "--refuse-empty", code=2, says="is empty")
-    assert kv("get", "k").stdout == "1\n"
-
-    kv("put", "k", "-", "--quiet", says="warning: stdin is empty")
+    kv("put", "k", "")
     assert kv("get", "--raw", "k").raw == b""
-    assert not kv("put", "k", "").says("warning")
+    kv("cas", "k", "@/dev/null", "1")
+    kv("cas", "k", "1", "-", code=2, says="stdin is empty")
 
 
 def test_a_mistake_is_called_denied_only_in_json(rig: Rig) -> None:

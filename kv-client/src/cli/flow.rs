@@ -23,7 +23,6 @@ use self::settle::Settle;
 use self::start::Start;
 use super::common::context::Context;
 use super::io::output::{print, print_json, print_line};
-use super::io::pasted;
 use super::io::trace_id::id_text;
 use super::{Exit, Format};
 
@@ -71,6 +70,11 @@ struct ChangedObject<'a> {
 
 impl Flow {
     pub(crate) async fn run(self, context: &Context) -> Exit {
+        let only_reads = matches!(self.verb, Verb::Result(_) | Verb::List(_) | Verb::Show { .. });
+        if !only_reads && let Err(exit) = context.require_no_token_file() {
+            return exit;
+        }
+
         let flows = Flows::with(&context.client, Settings { prefix: self.prefix, ..Settings::default() });
         let done = match self.verb {
             Verb::Start(start) => start.run(&flows, context).await,
@@ -200,10 +204,7 @@ fn encoded(name: &str, json: &str, context: &Context) -> Result<Bytes, Exit> {
         context.fail(
             Exit::Usage,
             "usage",
-            format!(
-                "{name} is not JSON: {error}; a text needs quotes: '\"text\"'{}",
-                pasted::explanation(json)
-            ),
+            format!("{name} is not JSON: {error}; a text needs quotes: '\"text\"'"),
         )
     })?;
     codec::encode(&value).map_err(|error| Exit::Failure.because(error))

@@ -12,7 +12,6 @@ pub(super) mod history;
 pub(super) mod incr;
 mod lease_flags;
 pub(super) mod list;
-mod new_value;
 pub(super) mod put;
 pub(super) mod resolve;
 mod results;

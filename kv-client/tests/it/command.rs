@@ -51,6 +51,25 @@ async fn a_transaction_is_read_from_a_file_or_stdin() {
 }
 
 #[tokio::test]
+async fn a_transaction_has_128_conditions_and_128_changes() {
+    let real = Real::start_with_history();
+    let txn = async |condition_count: usize, put_count: usize| {
+        let conditions: Vec<_> =
+            (0..condition_count).map(|n| format!(r#"{{"key":"k{n}","absent":true}}"#)).collect();
+        let puts: Vec<_> = (0..put_count).map(|n| format!(r#""k{n}":"v""#)).collect();
+        real.run_with(
+            &["txn"],
+            format!(r#"{{"if":[{}],"put":{{{}}}}}"#, conditions.join(","), puts.join(",")),
+        )
+        .await
+    };
+    txn(129, 1).await.says(8, "129 keys");
+    txn(1, 129).await.says(8, "129 keys");
+    txn(128, 128).await.says(0, "");
+    assert_eq!(real.table.keys().len(), 128);
+}
+
+#[tokio::test]
 async fn the_log_shows_calls_where_it_is_asked_to() {
     let real = Real::start();
     let put = real.command(&["put", "k", "v"]).env("KV_LOG", "rpc_core=debug").output().await.unwrap();
@@ -217,19 +236,19 @@ async fn a_batch_answers_each_line_in_its_place() {
 
 #[tokio::test]
 async fn lines_of_a_batch_with_the_same_key_take_effect_in_their_order() {
-    let line =
-        |op, key: &str, value| format!("{{\"op\":\"{op}\",\"key\":\"{key}\",\"value\":\"{value}\"}}\n");
+    let put = |key: &str, value| format!("{{\"op\":\"put\",\"key\":\"{key}\",\"value\":\"{value}\"}}\n");
+    let line = |op, key| format!("{{\"op\":\"{op}\",\"key\":\"{key}\"}}\n");
     let lines = [
-        line("put", "port", "80"),
-        line("put", "port", "8080"),
-        line("get", "port", ""),
-        line("put", "old", "1"),
-        line("delete", "old", ""),
-        line("put", "port", "443"),
+        put("port", "80"),
+        put("port", "8080"),
+        line("get", "port"),
+        put("old", "1"),
+        line("delete", "old"),
+        put("port", "443"),
     ]
     .concat();
     // In a large batch, puts are committed together.
-    let others: String = (0..2_000).map(|number| line("put", &format!("other/{number}"), "")).collect();
+    let others: String = (0..2_000).map(|number| put(&format!("other/{number}"), "")).collect();
     for (kind, lines) in [("write", lines.clone()), ("commit", lines + &others)] {
         let real = Real::start_with_history();
         real.table.set(1, Manner::DoFirstLate(kind));
@@ -269,7 +288,13 @@ async fn values_are_exact_bytes_in_and_out() {
     assert_eq!(real.run(&["get", "file", "--output", "json"]).await.json()["value_b64"], "AAr/");
 
     let mut odd = real.command(&["put"]);
-    let odd = odd.arg(OsStr::from_bytes(b"\xff")).arg(OsStr::from_bytes(b"-\xfe")).output().await.unwrap();
+    let odd = odd
+        .arg("--")
+        .arg(OsStr::from_bytes(b"\xff"))
+        .arg(OsStr::from_bytes(b"-\xfe"))
+        .output()
+        .await
+        .unwrap();
     assert_eq!(odd.status.code(), Some(0), "{odd:?}");
     assert!(real.table.lock().keyspace.present.contains_key(&b"\xff"[..]));
 }
@@ -433,7 +458,7 @@ async fn a_node_of_an_older_version_lists_its_connections_and_ends_no_sessions()
 #[tokio::test]
 async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
     let long_key = "k".repeat(4_097);
-    let table: [(&[&str], i32, &str); 22] = [
+    let table: [(&[&str], i32, &str); 33] = [
         (&[], 2, "Commands:\nKeys\n  get "),
         (&["frobnicate"], 2, "frobnicate"),
         (&["put", "k"], 2, "Usage: kv-client put <KEY> <VALUE>\n"),
@@ -449,9 +474,20 @@ async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
         (&["resolve"], 2, "no token"),
         (&["resolve", "--token-file", "/does/not/exist"], 2, "no write was sent with it"),
         (&["trace", "0123"], 2, "32 hexadecimal digits"),
-        (&["put", "k", "@/does/not/exist"], 2, "/does/not/exist"),
+        (&["put", "k", "@/does/not/exist"], 2, "cannot open the file after `@`"),
         (&["txn", r#"{"put":{"a":"1"}}"#], 2, "must be the name of a file, not JSON"),
         (&["batch", r#"{"op":"get","key":"a"}"#], 2, "echo 'JSON' | kv-client"),
+        (&["put", "k", "-"], 2, "stdin is empty"),
+        (&["cas", "k", "v", "@/dev/null"], 2, "the file after `@` is empty"),
+        (&["batch"], 2, "the input is empty"),
+        (&["user", "passwd", "bob"], 2, "the password is empty"),
+        (&["get", "k", "--raw", "--output", "json"], 2, "--raw cannot be combined"),
+        (&["delete", "--from", ""], 2, "--from is empty"),
+        (&["delete", "--from", "b", "--to", "a"], 2, "--to must sort after --from"),
+        (&["role", "grant-permission", "r", "read", "", "--from-key"], 2, "the key is empty"),
+        (&["user", "add-app", "shop", "--prefix", ""], 2, "the prefix is empty"),
+        (&["flow", "cancel", "--text", ""], 2, "a value is required for '--text"),
+        (&["flow", "retry", "id", "--token-file", "token"], 2, "cannot use a token file"),
         (&["put", "", "v"], 8, "the key is empty"),
         (&["lock", ""], 8, "the name must have 1 to 4079 bytes, but has 0"),
         (&["elect", &long_key, "x"], 8, "the name must have 1 to 4079 bytes, but has 4097"),
@@ -480,13 +516,14 @@ async fn text_that_looks_like_an_option_is_stored_only_after_two_hyphens() {
 
 #[tokio::test]
 async fn a_wrong_command_line_is_refused_without_its_values() {
-    let lines: [&[&str]; 7] = [
+    let lines: [&[&str]; 8] = [
         &["put", "k", "two", "Zq8"],
         &["put", "k", "-Zq8"],
         &["put", "k", "--Zq8"],
         &["put", "k", "--value=Zq8"],
         &["put", "k", "-----BEGIN KEY-----\nZq8"],
         &["put", "k", "v", "--keep-lease=Zq8"],
+        &["put", "k", "@Zq8"],
         &["incr", "k", "Zq8"],
     ];
     for line in lines {
@@ -588,21 +625,19 @@ async fn a_known_outcome_wins_over_a_full_stdout() {
 }
 
 #[tokio::test]
-async fn what_list_prints_can_be_written_back() {
+async fn a_batch_is_text_as_editors_save_it_and_a_value_is_exact() {
     let real = Real::start();
-    let mut odd = real.command(&["put"]);
-    let odd = odd.arg(OsStr::from_bytes(b"\xff")).arg(OsStr::from_bytes(b"\xfe")).output().await.unwrap();
-    assert_eq!(odd.status.code(), Some(0));
-    real.run(&["put", "a", "1"]).await;
-    let listed = real.run(&["list", "--output", "json"]).await.text().replace('{', "{\"op\":\"put\",");
-    let other = Real::start();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("batch");
-    // Some editors save files in this way.
-    std::fs::write(&file, format!("\u{feff}{}", listed.replace('\n', "\r\n"))).unwrap();
-    let batch = other.run(&["batch", file.to_str().unwrap()]).await;
-    assert_eq!((batch.code, batch.text().lines().count()), (Some(0), 2), "{batch:?}");
-    assert_eq!(other.run(&["list", "--values"]).await.stdout, b"a\t1\n\xff\t\xfe\n");
+    let lines = "\u{feff}{\"op\":\"put\",\"key_b64\":\"/w==\",\"value_b64\":\"/g==\"}\r\n";
+    let utf16: Vec<u8> = lines.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for saved in [lines.as_bytes(), &utf16] {
+        real.run_with(&["batch"], saved).await.says(0, "");
+    }
+    real.run_with(&["batch"], b"\xe9").await.says(2, "not valid UTF-8");
+
+    let get = real.command(&["get", "--raw"]).arg(OsStr::from_bytes(b"\xff")).output().await.unwrap();
+    assert_eq!(get.stdout, b"\xfe");
+    real.run_with(&["put", "a", "-"], &utf16).await;
+    assert_eq!(real.run(&["get", "a", "--raw"]).await.stdout, utf16);
 }
 
 #[tokio::test]

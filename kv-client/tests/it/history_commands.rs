@@ -2,9 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::support::command::{Real, ended, interrupted};
+use crate::support::command::{Real, ended};
 use crate::support::history_commands::{text_of, with_many_keys};
-use crate::support::played::Manner;
 
 /// Runs a command that must succeed, and returns its JSON.
 async fn json_of(real: &Real, arguments: &[&str]) -> Value {
@@ -140,20 +139,6 @@ async fn a_watch_does_not_continue_in_another_cluster() {
 }
 
 #[tokio::test]
-async fn keys_of_a_lease_are_not_copied_to_another_cluster() {
-    let (from, to) = (Real::start_with_history(), Real::start_with_history());
-    text_of(&from, &["put", "a", "1"]).await;
-    text_of(&from, &["put", "lock/1", "holder", "--ttl", "30s"]).await;
-    let listed = text_of(&from, &["list", "--output", "json"]).await;
-    let lines = listed.replace("{\"found\"", "{\"op\":\"put\",\"found\"");
-    let copied = to.run_with(&["batch"], &lines).await;
-    assert_eq!((copied.code, text_of(&to, &["list", "--values"]).await), (Some(0), "a\t1\n".to_owned()));
-    assert!(copied.stderr.contains("1 of 2 keys left out: the key belongs to a lease"), "{}", copied.stderr);
-    let left_out: Value = serde_json::from_str(copied.text().lines().last().unwrap()).unwrap();
-    assert_eq!((&left_out["outcome"], &left_out["reason"]), (&json!("not_committed"), &json!("leased")));
-}
-
-#[tokio::test]
 async fn only_if_rev_is_a_condition_in_a_batch() {
     let real = Real::start_with_history();
     let a = json_of(&real, &["put", "a", "old"]).await["rev"].clone();
@@ -165,14 +150,13 @@ async fn only_if_rev_is_a_condition_in_a_batch() {
         (json!({"op": "delete", "key": "a", "if_rev": a}), "not_committed"),
         (json!({"op": "delete", "key": "b", "if_rev": b}), "committed"),
         (json!({"op": "put", "key": "c", "value": "4", "if_rev": 0}), "committed"),
-        (json!({"op": "put", "key": "c", "value": "5", "rev": 1}), "committed"),
     ];
     let lines = table.each_ref().map(|(line, _)| line.to_string()).join("\n");
     let batch = real.run_with(&["batch"], lines).await;
-    batch.says(4, "`rev` and `mod_rev` are ignored (first in line 7)");
+    assert_eq!(batch.code, Some(4), "{batch:?}");
     let outcome = |line| serde_json::from_str::<Value>(line).unwrap()["outcome"].clone();
     assert_eq!(batch.text().lines().map(outcome).collect::<Vec<_>>(), table.map(|(_, outcome)| outcome));
-    assert_eq!(text_of(&real, &["list", "--values"]).await, "a\t2\nc\t5\n");
+    assert_eq!(text_of(&real, &["list", "--values"]).await, "a\t2\nc\t4\n");
 }
 
 #[tokio::test]
@@ -219,33 +203,23 @@ async fn a_range_is_deleted_at_one_revision_if_the_cluster_can() {
 }
 
 #[tokio::test]
-async fn a_range_is_deleted_in_as_many_revisions_as_it_needs() {
+async fn a_range_is_deleted_whole_or_not_at_all() {
     let real = with_many_keys();
+    real.run(&["delete", "--prefix", "k/"]).await.says(7, "at most 4096 keys");
+    assert_eq!(real.table.keys().len(), 4_100);
+}
+
+#[tokio::test]
+async fn only_all_deletes_every_key() {
+    let real = Real::start_with_history();
     text_of(&real, &["put", "l", "x"]).await;
-    let deleted = real.run(&["delete", "--prefix", "k/"]).await;
-    assert_eq!(deleted.code, Some(0), "{deleted:?}");
-    assert!(deleted.text().starts_with("4,100 keys deleted at 2 revisions, the last one is "), "{deleted:?}");
-    assert_eq!(deleted.stderr.lines().count(), 1, "{deleted:?}");
-    assert_eq!(text_of(&real, &["list"]).await, "l\n");
     let none = json_of(&real, &["delete", "--from", "a", "--to", "b"]).await;
     assert_eq!((&none["deleted"], &none["existed"]), (&json!(0), &json!(false)));
 
     real.run(&["delete", "--prefix", ""]).await.says(2, "the prefix is empty");
     assert_eq!(real.run(&["delete"]).await.code, Some(2));
     assert_eq!(real.run(&["delete", "a", "--prefix", "k/"]).await.code, Some(2));
-    assert_eq!(text_of(&real, &["delete", "--from", ""]).await.split(' ').next(), Some("1"));
-}
-
-#[tokio::test]
-async fn an_interrupted_deletion_tells_how_many_keys_are_gone() {
-    let real = with_many_keys();
-    // The second part begins with a read.
-    real.table.set(1, Manner::SwallowSecond("read"));
-    let child = real.begin(&["delete", "--prefix", "k/", "-q"]);
-    real.until(|table| table.calls(1, "read") >= 2).await;
-    let stopped = interrupted(child, "-INT").await;
-    let said = "kv-client: interrupted; 4,000 keys are deleted\n";
-    assert_eq!((stopped.code, &*stopped.stderr), (Some(130), said));
+    assert_eq!(text_of(&real, &["delete", "--all"]).await.split(' ').next(), Some("1"));
 }
 
 #[tokio::test]

@@ -70,7 +70,7 @@ async fn users_and_roles_are_changed_as_typed() {
         permission: Permission { keys, access },
     };
     let range = |to: Option<&'static str>| KeyRange { from: "k".into(), to: to.map(Into::into) };
-    let table: [(&[&str], AuthChange); 14] = [
+    let table: [(&[&str], AuthChange); 15] = [
         (&["user", "add", "bob"], add(Some("secret"))),
         (&["user", "add", "bob", "--password-file", "-"], add(Some("secret"))),
         (&["user", "add", "bob", "--no-password"], add(None)),
@@ -88,6 +88,7 @@ async fn users_and_roles_are_changed_as_typed() {
             &["role", "grant-permission", "r", "readwrite", "k", "--prefix"],
             grant(KeyRange::of_prefix("k"), Access::ReadWrite),
         ),
+        (&["role", "grant-permission", "r", "read", "--all"], grant(KeyRange::default(), Access::Read)),
         (&["role", "grant-permission", "r", "write", "k", "n"], grant(range(Some("n")), Access::Write)),
         (
             &["role", "revoke-permission", "r", "k", "--from-key"],
@@ -104,8 +105,8 @@ async fn users_and_roles_are_changed_as_typed() {
         );
     }
     real.run(&["role", "add", "r"]).await.says(4, "role name already exists");
-    real.run(&["user", "add", ""]).await.says(7, "user name is empty");
-    real.run_with(&["user", "add", "bob"], "").await.says(7, "a password has 1 to 1024 bytes, not 0");
+    real.run_with(&["user", "add", ""], "secret").await.says(7, "user name is empty");
+    real.run_with(&["user", "add", "bob"], "x".repeat(1_025)).await.says(7, "1 to 1024 bytes, not 1025");
     let done = real.run(&["auth", "disable", "--output", "json"]).await.json();
     assert_eq!((&done["outcome"], &done["rev"]), (&json!("committed"), &json!(9)));
 }

@@ -116,8 +116,9 @@ async fn a_batch_sends_no_line_after_one_with_its_key_that_has_no_definite_outco
         {"op":"put","key":"a","value":"2"}
         {"op":"get","key":"a"}
         {"op":"put","key":"b","value":"1"}
-        {"op":"put","key":"","value":"1"}
-        {"op":"put","key":"","value":"2"}"#;
+        {"op":"put","key":"LONG","value":"1"}
+        {"op":"put","key":"LONG","value":"2"}"#;
+    let lines = lines.replace("LONG", &"k".repeat(4_097));
     real.table.set(1, Manner::SwallowWrites);
     let batch = real.run_with(&["batch", "--timeout", "2s"], lines).await;
     assert_eq!((batch.code, real.table.calls(1, "write")), (Some(6), 2), "{batch:?}");
@@ -130,7 +131,7 @@ async fn a_batch_sends_no_line_after_one_with_its_key_that_has_no_definite_outco
         (&"earlier_line".into(), &"earlier_line".into())
     );
     // What would be refused at any time holds nothing back.
-    assert!(answers[4..].iter().all(|answer| answer["reason"] == "empty_key"), "{batch:?}");
+    assert!(answers[4..].iter().all(|answer| answer["reason"] == "too_large"), "{batch:?}");
 }
 
 fn token_in_json(line: &str) -> Token {

@@ -19,7 +19,7 @@ async fn a_transaction_prints_all_that_it_has_read() {
 
     let many = real.run_with(&["txn", "-q"], r#"{"then":[{"get_prefix":"k/"}]}"#).await;
     assert_eq!(many.text().lines().count(), 1_000);
-    assert!(many.stderr.contains("there are more keys"), "{many:?}");
+    many.says(8, "there are more keys");
 
     // Without the rest, the beginning could be taken for all.
     real.table.lock().keyspace.oldest = u64::MAX;

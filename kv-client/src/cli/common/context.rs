@@ -318,6 +318,14 @@ impl Context {
         format!("{line} {command}")
     }
 
+    /// Fails with a token file, for a change that saves no token. `resolve` would report an earlier write in its place.
+    pub(crate) fn require_no_token_file(&self) -> Result<(), Exit> {
+        if self.token_file.is_some() {
+            return Err(Exit::Usage.because("nothing was sent: this command cannot use a token file"));
+        }
+        Ok(())
+    }
+
     /// Keeps the session of a write whose token is in a file. `previous` is the token that the file named
     /// before, if its session is no longer needed.
     pub(crate) fn keep_session(&self, previous: Option<Token>) {

@@ -109,14 +109,9 @@ impl<'a> Writer<'a> {
     }
 
     /// Traces the writes if `flag` requests it.
-    pub(crate) fn follow(&mut self, flag: TraceFlag) {
+    fn follow(&mut self, flag: TraceFlag) {
         let Followed { client, trace } = self.context.followed(flag);
         (self.client, self.trace) = (client, trace);
-    }
-
-    /// Returns the id of the trace.
-    pub(crate) fn trace(&self) -> Option<u128> {
-        self.trace
     }
 
     /// Saves the token of a new write, and sends the write.

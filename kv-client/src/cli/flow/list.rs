@@ -18,7 +18,7 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(super) struct List {
     /// Print flows that have ended, too
-    #[arg(long)]
+    #[arg(long, conflicts_with = "states")]
     all: bool,
     #[command(flatten)]
     selection: Selection,
@@ -39,7 +39,7 @@ impl List {
     pub(super) async fn run(self, flows: &Flows, context: &Context) -> Result<Exit, Exit> {
         let (has_schedules, mut filter) =
             (self.selection.is_empty(), self.selection.filter(&context.runtime));
-        if self.all && filter.states.is_empty() {
+        if self.all {
             filter.states = FlowStatus::ALL.into();
         }
         let refused = |refusal: Refusal| context.refused("cannot read the flows", &refusal);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use kv_client::flows::{FlowFilter, FlowStatus};
 use rpc_core::runtime::Runtime;
 
@@ -12,7 +13,7 @@ use crate::cli::io::input::{any_duration, milliseconds};
 #[derive(Clone, Debug, Args)]
 pub(super) struct Selection {
     /// Only flows of this kind
-    #[arg(long, value_name = "KIND")]
+    #[arg(long, value_name = "KIND", value_parser = NonEmptyStringValueParser::new())]
     kind: Option<String>,
     /// Only flows in this state: waiting, running, sleeping, undoing, stuck, done, undone or abandoned. May be
     /// given several times
@@ -25,7 +26,8 @@ pub(super) struct Selection {
     #[arg(long, value_name = "TIME", value_parser = any_duration)]
     newer_than: Option<Duration>,
     /// Only flows with this text in their id, result, error or reason
-    #[arg(long, value_name = "TEXT")]
+    // Every flow contains the empty text, which an unset variable gives.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     text: Option<String>,
 }
 

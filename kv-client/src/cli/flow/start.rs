@@ -32,7 +32,7 @@ impl Start {
         let input = match input {
             Some(input) => {
                 let input = input::value(input)?;
-                encoded("the input", &String::from_utf8_lossy(&input), context)?
+                encoded("the input", &input::decode(&input, "the input")?, context)?
             }
             None => codec::encode(&Value::Null).map_err(|error| Exit::Failure.because(error))?,
         };

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::RangeInclusive;
-use std::os::unix::ffi::OsStringExt as _;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
@@ -96,21 +96,46 @@ pub(crate) fn bytes(argument: OsString) -> Bytes {
     argument.into_vec().into()
 }
 
+/// Returns the key or prefix that selects what a command deletes or grants. `name` is its option.
+pub(crate) fn bound(argument: OsString, name: &str) -> Result<Bytes, Exit> {
+    // An unset variable must not select every key.
+    if argument.is_empty() {
+        return Err(
+            Exit::Usage.because(format_args!("nothing was sent: {name} is empty; --all selects every key"))
+        );
+    }
+    Ok(bytes(argument))
+}
+
+/// Reads a value to store, as [`any_value`] does. Only the argument itself may be empty, because a command that fails
+/// before a pipe usually prints nothing.
+pub(crate) fn value(argument: OsString) -> Result<Bytes, Exit> {
+    let is_typed_empty = argument.is_empty();
+    let source = if argument == "-" { "stdin" } else { "the file after `@`" };
+    let value = any_value(argument)?;
+    if value.is_empty() && !is_typed_empty {
+        return Err(Exit::Usage.because(format_args!(
+            "nothing was sent: {source} is empty; for an empty value, pass \"\" as the argument"
+        )));
+    }
+    Ok(value)
+}
+
 /// Reads a value: the argument itself, `-` for stdin, `@FILE` for a file. Reads little more than the size
 /// limit of values.
-pub(crate) fn value(argument: OsString) -> Result<Bytes, Exit> {
+pub(crate) fn any_value(argument: OsString) -> Result<Bytes, Exit> {
     let argument = argument.into_vec();
     match argument.as_slice() {
         b"-" => read(io::stdin().lock(), "stdin"),
         [b'@', path @ ..] => {
-            let path = OsString::from_vec(path.to_vec());
-            let name = Path::new(&path).display().to_string();
-            match File::open(&path) {
-                Ok(file) => read(file, &name),
-                Err(error) => {
-                    Err(Exit::Usage.because(format_args!("cannot read the value from `{name}`: {error}")))
-                }
-            }
+            let path = Path::new(OsStr::from_bytes(path));
+            // The error has no name in it: the argument may be a password that begins with `@`.
+            let file = File::open(path).map_err(|error| {
+                Exit::Usage.because(format_args!(
+                    "cannot open the file after `@`: {error}. Pass a value that begins with `@` on stdin"
+                ))
+            })?;
+            read(file, &path.display().to_string())
         }
         _ => Ok(argument.into()),
     }
@@ -122,7 +147,7 @@ pub(crate) fn key(path: &Path) -> anyhow::Result<KeySource> {
     KeySource::open(path).map_err(|error| anyhow!("{error}"))
 }
 
-/// Reads the text in `path`, `-` for stdin, of at most `limit` bytes. A byte-order mark is left out.
+/// Reads the text in `path`, `-` for stdin, of at most `limit` bytes.
 pub(crate) fn text(path: &Path, limit: u64) -> Result<String, Exit> {
     let name = if path.as_os_str() == "-" { "stdin".to_owned() } else { path.display().to_string() };
     let mut bytes = Vec::new();
@@ -140,7 +165,7 @@ pub(crate) fn text(path: &Path, limit: u64) -> Result<String, Exit> {
         Ok(size) if size as u64 > limit => {
             Err(Exit::Limit.because(format_args!("`{name}` is larger than the limit of {limit} bytes")))
         }
-        Ok(_) => utf8(bytes).map_err(|why| Exit::Usage.because(format_args!("`{name}` {why}"))),
+        Ok(_) => decode(&bytes, &format!("`{name}`")),
     }
 }
 
@@ -150,17 +175,12 @@ pub(crate) fn refused(path: &Path, mistake: &anyhow::Error) -> Exit {
     Exit::Usage.because(format_args!("nothing was sent: {mistake:#}{place}"))
 }
 
-/// Returns text without a byte-order mark, or the reason why it is invalid.
-fn utf8(bytes: Vec<u8>) -> anyhow::Result<String> {
-    if text_file::is_utf16(&bytes) {
-        bail!("is UTF-16 text: save it as UTF-8");
+/// Returns the text that a user has saved or typed. `name` stands for it in the error.
+pub(crate) fn decode(bytes: &[u8], name: &str) -> Result<String, Exit> {
+    match text_file::decode(bytes, None) {
+        Ok(text) => Ok(text.into_owned()),
+        Err(error) => Err(Exit::Usage.because(format_args!("cannot read {name}: {error}"))),
     }
-    let text = String::from_utf8(bytes).map_err(|error| {
-        let valid = error.utf8_error().valid_up_to();
-        let line = 1 + error.as_bytes()[..valid].iter().filter(|byte| **byte == b'\n').count();
-        anyhow!("is not text in UTF-8: line {line} has another encoding")
-    })?;
-    Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
 }
 
 fn read(source: impl Read, name: &str) -> Result<Bytes, Exit> {
@@ -214,7 +234,7 @@ mod tests {
     fn a_list_of_endpoints_may_have_spaces_and_a_last_comma() {
         let read = |text: &str| text.parse::<Endpoints>().map(|list| list.0.len());
         assert_eq!(read("a:1").unwrap(), 1);
-        assert_eq!(read("\u{feff} a:1 , b:2,\r\n").unwrap(), 2);
+        assert_eq!(read(" a:1 , b:2,\r\n").unwrap(), 2);
         let wrong = [
             ("https://kv1:2379", "is for etcdctl and curl"),
             ("", "at least one HOST:PORT"),
@@ -244,32 +264,14 @@ mod tests {
     }
 
     #[test]
-    fn text_may_have_a_byte_order_mark_and_must_be_utf8() {
-        let read = |bytes: &[u8]| utf8(bytes.to_vec());
-        assert_eq!(read(b"\xef\xbb\xbf{}\r\n").unwrap(), "{}\r\n");
-        assert_eq!(read(b"").unwrap(), "");
-        assert_eq!(read(b"{\0}\0").unwrap_err().to_string(), "is UTF-16 text: save it as UTF-8");
-        assert_eq!(
-            read(b"a\nb\xe9").unwrap_err().to_string(),
-            "is not text in UTF-8: line 2 has another encoding"
-        );
-    }
-
-    #[test]
-    fn a_key_file_in_another_encoding_is_named() {
+    fn a_key_file_without_a_key_is_named() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         let expected = SharedKey::new([7; 32]);
         key_file::write(&path, &expected).unwrap();
-        assert_eq!(key(&path).unwrap().ring().keys(), RingKeys::Shared(KeySet::one(expected.clone())));
+        assert_eq!(key(&path).unwrap().ring().keys(), RingKeys::Shared(KeySet::one(expected)));
         let name = path.display();
         // The file keeps its mode.
-        let utf16: Vec<u8> = expected.to_text().encode_utf16().flat_map(u16::to_be_bytes).collect();
-        std::fs::write(&path, utf16).unwrap();
-        assert_eq!(
-            key(&path).unwrap_err().to_string(),
-            format!("key file {name} is UTF-16 text: save it as UTF-8")
-        );
         std::fs::write(&path, "").unwrap();
         assert!(key(&path).unwrap_err().to_string().starts_with(&format!("key file {name} holds no key: ")));
     }

@@ -1,4 +1,4 @@
-//! Parser for JSON written by users. Errors name the line, column and key.
+//! Parser for JSON written by users. Errors name the line, column and key, and never a value.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,8 +7,6 @@ use std::marker::PhantomData;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-
-use super::pasted::Artifact;
 
 /// Error in JSON text.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,22 +42,27 @@ pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, Mistake> {
         let path = error.path().to_string();
         // The error concerns the whole text, or has no location.
         let key = if path == "." || path == "?" { String::new() } else { path };
-        mistake(text, key, error.inner())
+        mistake(key, error.inner())
     })?;
-    deserializer.end().map_err(|error| mistake(text, String::new(), &error))?;
+    deserializer.end().map_err(|error| mistake(String::new(), &error))?;
     Ok(parsed)
 }
 
-fn mistake(text: &str, key: String, error: &serde_json::Error) -> Mistake {
+fn mistake(key: String, error: &serde_json::Error) -> Mistake {
     let (line, column) = (error.line(), error.column());
-    let what = error.to_string();
-    let mut what = what.trim_end_matches(&format!(" at line {line} column {column}")).to_owned();
-    let source = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-    if let Some(artifact) = Artifact::in_syntax(source) {
-        what += &format!("; the line has {artifact}");
-    } else if source.get(column.saturating_sub(1)..).is_some_and(|rest| rest.starts_with(['/', '#'])) {
-        what += "; comments are not allowed here";
-    }
+    let message = error.to_string();
+    let message = message.trim_end_matches(&format!(" at line {line} column {column}"));
+
+    // These messages of serde quote the value, and it offers them only as text.
+    let quotes_value =
+        ["invalid type", "invalid value", "unknown variant"].iter().any(|it| message.starts_with(it));
+    let what = if quotes_value {
+        let expected = message.rsplit_once(", expected ").map_or("another value", |(_, expected)| expected);
+        format!("expected {expected}")
+    } else {
+        message.to_owned()
+    };
+
     // serde_json reports column 0 for a mistake in the first character.
     Mistake { line, column: column.max(1), key, what }
 }
@@ -136,21 +139,16 @@ mod tests {
     #[test]
     fn a_mistake_names_line_column_and_key() {
         let table = [
-            (
-                "{\r\n \"put\":{\"a\":5}}",
-                "line 2, column 13: `put.a`: invalid type: integer `5`, expected a string",
-            ),
+            ("{\r\n \"put\":{\"a\":5}}", "line 2, column 13: `put.a`: expected a string"),
             (
                 "{\"all\":[{\"key\":\"x\"},\n{\"key\":null}]}",
-                "line 2, column 11: `all[1].key`: invalid type: null",
+                "line 2, column 11: `all[1].key`: expected a string",
             ),
             ("{\"put\":{\"a\":\"1\",\n\"a\":\"2\"}}", "line 2, column 3: `put`: the key `a` is given twice"),
-            ("{\"all\":[[\"x\"]]}", "`all[0]`: invalid type: sequence, expected an object {..}"),
-            ("[]", "line 1, column 1: invalid type: sequence, expected an object {..}"),
+            ("{\"all\":[[\"x\"]]}", "`all[0]`: expected an object {..}"),
+            ("[]", "line 1, column 1: expected an object {..}"),
             ("{\"put\":{}", "column 9: EOF while parsing"),
-            ("```json\n{}\n```", "the line has a Markdown code fence"),
-            ("{\n\u{a0}\"put\":{}}", "the line has a no-break space (U+00A0)"),
-            ("{ // why\n}", "comments are not allowed"),
+            (r#"{"put":"a, expected secret"}"#, "`put`: expected an object of keys and values"),
             ("{} {}", "line 1, column 4: trailing characters"),
         ];
         for (text, expected) in table {

@@ -20,9 +20,7 @@ pub(crate) fn start(is_quiet: bool, verbose: u8) {
     let filter = match wanted.trim() {
         "" => EnvFilter::new(level),
         wanted => filter(wanted).unwrap_or_else(|| {
-            output::note(format_args!(
-                "KV_LOG is ignored: `{wanted}` is not a log filter; use warn, info, debug or target=level"
-            ));
+            output::note("KV_LOG is ignored: it is not a log filter; use warn, info, debug or target=level");
             EnvFilter::new(level)
         }),
     };

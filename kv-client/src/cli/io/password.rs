@@ -48,8 +48,16 @@ pub(crate) fn existing(file: Option<&Path>, question: &str) -> Result<String, Ex
 }
 
 fn first_line(path: &Path) -> Result<String, Exit> {
-    let text = input::text(path, PASSWORD_SIZE_MAX as u64 + 2)?;
-    Ok(text.lines().next().unwrap_or_default().to_owned())
+    let text = input::text(path, FILE_SIZE_MAX)?;
+    password_in(&text)
+}
+
+/// Returns the first line, unless it is empty.
+fn password_in(text: &str) -> Result<String, Exit> {
+    match text.lines().next() {
+        None | Some("") => Err(Exit::Usage.because("nothing was sent: the password is empty")),
+        Some(line) => Ok(line.to_owned()),
+    }
 }
 
 /// Asks twice at the terminal. What is typed is not shown.
@@ -78,10 +86,10 @@ fn hidden(question: &str) -> Result<String, Exit> {
     if line.last() == Some(&CTRL_C) {
         return Err(Exit::Interrupted.because("interrupted; nothing was sent"));
     }
-    let line =
-        String::from_utf8(line).map_err(|_| Exit::Usage.because("the password is not text in UTF-8"))?;
-    Ok(line.trim_end_matches(['\r', '\n']).to_owned())
+    password_in(&input::decode(&line, "the password")?)
 }
 
+/// Maximum size of a password file in bytes. Further lines may follow the password.
+const FILE_SIZE_MAX: u64 = 64 << 10;
 /// Character that a terminal sends for Ctrl-C.
 const CTRL_C: u8 = 3;

@@ -5,7 +5,7 @@ mod order;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
@@ -13,7 +13,6 @@ use kv_client::api::{
     Condition, Consistency, Operation, OperationResult, Test, Transaction, WriteOp, check_key,
 };
 use kv_client::{Outcome, Reason};
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 
 use self::order::{Order, Turn};
@@ -24,7 +23,7 @@ use crate::cli::common::read;
 use crate::cli::common::write::{self, WriteResult};
 use crate::cli::io::input;
 use crate::cli::io::json::{self, Object};
-use crate::cli::io::output::{ErrorObject, WriteObject, from_base64, json, note, print_line};
+use crate::cli::io::output::{ErrorObject, WriteObject, from_base64, json, print_line};
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::{Exit, Format};
 
@@ -34,10 +33,9 @@ use crate::cli::{Exit, Format};
 /// outcome. Lines with the same key take effect in their order, all others at the same time.
 ///
 /// With `"if_rev":N`, a put or delete takes effect only if the key was last written at revision N; 0 means that it
-/// does not exist. `rev` and `mod_rev`, as `list` prints them, are not conditions.
+/// does not exist.
 ///
-/// Puts of keys with a `lease`, as `list` prints it, are left out: it is a lease of the cluster that was
-/// listed.
+/// Nothing is sent if the input is empty, or if a line is incomplete or has a field that its operation does not use.
 #[derive(Debug, Args)]
 pub(crate) struct Batch {
     /// Lines like {"op":"put","key":"k","value":"v"}, {"op":"get","key":"k"}, {"op":"delete","key":"k"}; `-`
@@ -46,7 +44,7 @@ pub(crate) struct Batch {
     file: PathBuf,
 }
 
-/// One line: an operation, and the fields that `get`, `list`, `history` and `watch` print.
+/// One line of the input.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
@@ -57,42 +55,11 @@ struct Line {
     value_b64: Option<String>,
     #[serde(default, deserialize_with = "condition")]
     if_rev: Option<u64>,
-    /// These two look like conditions, and are none.
-    rev: Option<IgnoredAny>,
-    mod_rev: Option<IgnoredAny>,
-    /// Printed by `list` with a key, and ignored here.
-    #[serde(rename = "found")]
-    _found: Option<IgnoredAny>,
-    #[serde(rename = "event")]
-    _event: Option<IgnoredAny>,
-    #[serde(rename = "expired")]
-    _expired: Option<IgnoredAny>,
-    #[serde(rename = "create_rev")]
-    _create_rev: Option<IgnoredAny>,
-    #[serde(rename = "version")]
-    _version: Option<IgnoredAny>,
-    lease: Option<IgnoredAny>,
-    #[serde(rename = "prev")]
-    _prev: Option<IgnoredAny>,
-    #[serde(rename = "time")]
-    _time: Option<IgnoredAny>,
-    #[serde(rename = "consistency")]
-    _consistency: Option<IgnoredAny>,
-    #[serde(rename = "age_ms")]
-    _age_ms: Option<IgnoredAny>,
 }
 
 /// Reads `if_rev`. Null is the `mod_rev` of a key that does not exist, so it is a condition too.
 fn condition<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     Ok(Some(Option::<u64>::deserialize(deserializer)?.unwrap_or(0)))
-}
-
-/// Content of the input.
-#[derive(Debug, Default)]
-struct Parsed {
-    requests: Vec<Request>,
-    /// Number of the first line that writes with a revision, but without a condition.
-    ignored_revision: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -121,11 +88,6 @@ enum Request {
         value: Option<Bytes>,
         revision: u64,
     },
-    /// Put of a key that belongs to a lease. Without it, the key would stay for ever, such as that of a lock,
-    /// and the cluster may have another lease with the same id. So it is left out.
-    Leased {
-        key: Bytes,
-    },
 }
 
 impl Batch {
@@ -134,22 +96,12 @@ impl Batch {
             return Exit::Usage
                 .because("a token file holds one token, but a batch has many: each line names its own");
         }
-        let Parsed { requests, ignored_revision } =
-            match input::text(&self.file, BATCH_SIZE_MAX).map(|text| parse(&text)) {
-                Ok(Ok(parsed)) => parsed,
-                Ok(Err(mistake)) => return input::refused(&self.file, &mistake),
-                Err(exit) => return exit,
-            };
-        if let Some(line) = ignored_revision.filter(|_| !context.quiet) {
-            note(format_args!(
-                "`rev` and `mod_rev` are ignored (first in line {line}); to write only if the key is unchanged, \
-                 give its `mod_rev` as `if_rev`"
-            ));
-        }
-        let leased = requests.iter().filter(|request| matches!(request, Request::Leased { .. })).count();
-        if leased > 0 {
-            note(format_args!("{leased} of {} keys left out: {LEFT_OUT}", requests.len()));
-        }
+        let requests = match input::text(&self.file, BATCH_SIZE_MAX).map(|text| parse(&text)) {
+            Ok(Ok(requests)) => requests,
+            Ok(Err(mistake)) => return input::refused(&self.file, &mistake),
+            Err(exit) => return exit,
+        };
+
         let order = Order::default();
         // Called for one group after the other, in their order.
         let start = |group: Vec<Request>| {
@@ -172,24 +124,18 @@ impl Batch {
     }
 }
 
-fn parse(text: &str) -> anyhow::Result<Parsed> {
-    // Files that were joined have a byte-order mark in the middle.
-    let lines = text.lines().map(|line| line.trim_start_matches('\u{feff}'));
-    let lines = (1..).zip(lines).filter(|(_, line)| !line.trim().is_empty());
-    let mut parsed = Parsed::default();
+fn parse(text: &str) -> anyhow::Result<Vec<Request>> {
+    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty());
+    let mut requests = Vec::new();
     for (number, line) in lines {
         let Object(line) = json::parse::<Object<Line>>(line).map_err(|mistake| {
-            let is_other_format = parsed.requests.is_empty() && !line.contains(r#""op""#);
+            let is_other_format = requests.is_empty() && !line.contains(r#""op""#);
             anyhow!("{}{}", mistake.on_line(number), if is_other_format { IMPORT_ADVICE } else { "" })
         })?;
-        let has_revision = line.rev.is_some() || line.mod_rev.is_some();
-        let request = Request::try_from(line).with_context(|| format!("line {number}"))?;
-        if has_revision && matches!(request, Request::Put { .. } | Request::Delete { .. }) {
-            parsed.ignored_revision.get_or_insert(number);
-        }
-        parsed.requests.push(request);
+        requests.push(Request::try_from(line).with_context(|| format!("line {number}"))?);
     }
-    Ok(parsed)
+    ensure!(!requests.is_empty(), "the input is empty");
+    Ok(requests)
 }
 
 impl TryFrom<Line> for Request {
@@ -197,16 +143,18 @@ impl TryFrom<Line> for Request {
 
     fn try_from(line: Line) -> anyhow::Result<Self> {
         let key = bytes("key", line.key, line.key_b64)?.context("`key` or `key_b64` is missing")?;
+        ensure!(!key.is_empty(), "the key is empty");
         let value = bytes("value", line.value, line.value_b64)?;
         match (line.op, value, line.if_rev) {
             (Op::Put, None, _) => Err(anyhow!("`value` or `value_b64` is missing")),
-            (Op::Put, Some(_), _) if line.lease.is_some() => Ok(Self::Leased { key }),
             (Op::Put, Some(value), None) => Ok(Self::Put { key, value }),
-            (Op::Put, value, Some(revision)) => Ok(Self::Conditional { key, value, revision }),
-            (Op::Delete, _, None) => Ok(Self::Delete { key }),
-            (Op::Delete, _, Some(revision)) => Ok(Self::Conditional { key, value: None, revision }),
-            (Op::Get, _, None) => Ok(Self::Get { key }),
-            (Op::Get, _, Some(_)) => Err(anyhow!("`if_rev` is a condition of a put or delete, not of a get")),
+            (Op::Delete | Op::Get, Some(_), _) => Err(anyhow!("only a put has a value")),
+            (Op::Put | Op::Delete, value, Some(revision)) => Ok(Self::Conditional { key, value, revision }),
+            (Op::Delete, None, None) => Ok(Self::Delete { key }),
+            (Op::Get, None, None) => Ok(Self::Get { key }),
+            (Op::Get, None, Some(_)) => {
+                Err(anyhow!("`if_rev` is a condition of a put or delete, not of a get"))
+            }
         }
     }
 }
@@ -333,8 +281,7 @@ impl Request {
             Self::Put { key, .. }
             | Self::Get { key }
             | Self::Delete { key }
-            | Self::Conditional { key, .. }
-            | Self::Leased { key } => key,
+            | Self::Conditional { key, .. } => key,
         }
     }
 
@@ -377,10 +324,6 @@ impl Request {
                 Transaction::default().when(unchanged).then(Operation::delete(key)).into()
             }
             Self::Get { key } => return get(&key, context).await,
-            Self::Leased { .. } => {
-                let line = json(&WriteObject::not_sent("leased", LEFT_OUT.to_owned()));
-                return Answer { exit: Exit::Done, line, is_settled: true };
-            }
         };
         match write::execute(|| Ok(op), TraceFlag::default(), context).await {
             Ok((WriteResult { outcome, .. }, _)) => Answer::new(&outcome, context),
@@ -402,9 +345,6 @@ async fn get(key: &Bytes, context: &Context) -> Answer {
     }
 }
 
-/// Reason why a put is left out.
-const LEFT_OUT: &str = "the key belongs to a lease, which its owner renews where it was listed; to put it \
-                        without one, remove `lease` from the line";
 /// End of the error for a file in another format.
 const IMPORT_ADVICE: &str =
     "; to load keys from a file, such as the output of `list`, use `kv-client import`";
@@ -424,15 +364,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_takes_the_fields_that_list_prints() {
-        let listed = r#"{"op":"put","found":true,"key_b64":"/w==","value_b64":"AAr/","rev":9,"mod_rev":5,
-            "create_rev":3,"version":2,"lease":null,"consistency":"linearizable","age_ms":null}"#;
+    fn lines_have_text_or_base64_and_may_be_blank() {
+        let text = "\r\n{\"op\":\"put\",\"key_b64\":\"/w==\",\"value_b64\":\"AAr/\"}\r\n\n{\"op\":\"delete\",\"key\":\"k\"}";
         let put = Request::Put { key: b"\xff".as_slice().into(), value: b"\0\n\xff".as_slice().into() };
-        assert_eq!(parse(&listed.replace('\n', "")).unwrap().requests, vec![put]);
-        let leased = r#"{"op":"put","key":"lock/1f","value":"","rev":9,"lease":"1f"}"#;
-        assert_eq!(parse(leased).unwrap().requests, vec![Request::Leased { key: "lock/1f".into() }]);
-        let deleted = "\r\n\u{feff}{\"op\":\"delete\",\"event\":\"delete\",\"key\":\"k\",\"rev\":10}\r\n\r\n";
-        assert_eq!(parse(deleted).unwrap().requests, vec![Request::Delete { key: "k".into() }]);
+        assert_eq!(parse(text).unwrap(), [put, Request::Delete { key: "k".into() }]);
+    }
+
+    #[test]
+    fn input_that_ends_before_the_end_of_a_line_is_refused() {
+        let line = r#"{"op":"delete","key":"k","if_rev":15}"#;
+        for size in 0..line.len() {
+            assert!(parse(&line[..size]).is_err(), "{size}");
+        }
     }
 
     #[test]
@@ -464,15 +407,20 @@ mod tests {
     #[test]
     fn a_wrong_line_is_named_with_its_key() {
         let table = [
-            (r#"{"op":"put","key":"k","value":5}"#, "line 2, column 31: `value`: invalid type: integer `5`"),
-            (r#"{"op":"burn","key":"k"}"#, "`op`: unknown variant `burn`"),
+            (r#"{"op":"put","key":"k","value":5}"#, "line 2, column 31: `value`: expected a string"),
+            (r#"{"op":"put","key":"k","value":"v","mod_rev":5}"#, "unknown field `mod_rev`"),
+            (r#"{"op":"put","key":"k","value":"v","lease":"1f"}"#, "unknown field `lease`"),
+            (r#"{"op":"put","key":"k","value":"v","key":"l"}"#, "duplicate field `key`"),
+            (r#"{"op":"delete","key":"k","value":"v"}"#, "line 2: only a put has a value"),
+            (r#"{"op":"delete","key":""}"#, "line 2: the key is empty"),
+            (r#"{"op":"burn","key":"k"}"#, "`op`: expected one of `put`"),
             (r#"{"op":"put","key":"k"}"#, "line 2: `value` or `value_b64` is missing"),
             (r#"{"op":"get","key":"k","if_rev":5}"#, "line 2: `if_rev` is a condition of a put or delete"),
-            (r#"{"op":"delete","key":"k","if_rev":"5"}"#, "`if_rev`: invalid type: string"),
+            (r#"{"op":"delete","key":"k","if_rev":"5"}"#, "`if_rev`: expected u64"),
             (r#"{"op":"get"}"#, "line 2: `key` or `key_b64` is missing"),
             (r#"{"op":"get","key":"k","key_b64":"aw=="}"#, "line 2: give `key` or `key_b64`, not both"),
             (r#"{"op":"get","key_b64":"k"}"#, "line 2: `key_b64` is not base 64"),
-            (r#"["put","k"]"#, "line 2, column 1: invalid type: sequence, expected an object"),
+            (r#"["put","k"]"#, "line 2, column 1: expected an object"),
         ];
         for (line, expected) in table {
             let said = parse(&format!("{{\"op\":\"get\",\"key\":\"k\"}}\n{line}")).unwrap_err();

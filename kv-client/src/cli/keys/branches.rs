@@ -14,58 +14,31 @@ use crate::cli::io::lease_id::LeaseId;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct TxnFile {
-    pub(crate) r#if: Vec<Object<Condition>>,
-    pub(crate) put: Pairs,
-    pub(crate) delete: Vec<String>,
+    r#if: Vec<Object<Condition>>,
+    put: Pairs,
+    delete: Vec<String>,
     pub(crate) increment: Pairs<Addend>,
-    pub(crate) then: Option<Vec<Object<OperationObject>>>,
-    pub(crate) r#else: Option<Vec<Object<OperationObject>>>,
+    then: Option<Vec<Object<OperationObject>>>,
+    r#else: Option<Vec<Object<OperationObject>>>,
 }
 
 /// Condition on a key: exactly one property, and the relation to its expected value.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Condition {
-    pub(crate) key: String,
-    pub(crate) value: Option<String>,
-    pub(crate) rev: Option<u64>,
-    #[serde(default)]
-    pub(crate) absent: bool,
-    pub(crate) create_rev: Option<u64>,
-    pub(crate) version: Option<u64>,
-    pub(crate) lease: Option<LeaseId>,
-    pub(crate) is: Option<Is>,
-}
-
-impl TxnFile {
-    pub(crate) fn has_branches(&self) -> bool {
-        self.then.is_some() || self.r#else.is_some() || self.r#if.iter().any(|it| it.0.is_new())
-    }
-}
-
-impl Condition {
-    /// Returns a warning if the condition orders a number as text.
-    pub(crate) fn warning(&self) -> Option<String> {
-        let value = self.value.as_deref()?;
-        let is_number = value.trim().parse().is_ok_and(f64::is_finite);
-        (is_number && matches!(self.is, Some(Is::Less | Is::Greater))).then(|| {
-            format!(
-                "warning: the condition on `{}` compares text, not numbers, so \"7\" is greater than \"49\"; to limit a \
-                 counter, give its increment a `min` or `max`",
-                self.key.escape_debug()
-            )
-        })
-    }
-
-    fn is_new(&self) -> bool {
-        let Self { create_rev, version, lease, is, .. } = self;
-        create_rev.is_some() || version.is_some() || lease.is_some() || is.is_some()
-    }
+struct Condition {
+    key: String,
+    value: Option<String>,
+    rev: Option<u64>,
+    absent: Option<bool>,
+    create_rev: Option<u64>,
+    version: Option<u64>,
+    lease: Option<LeaseId>,
+    is: Option<Is>,
 }
 
 /// Relation between the present property of a key and the expected one.
 #[derive(Clone, Copy, Debug, Deserialize)]
-pub(crate) enum Is {
+enum Is {
     #[serde(rename = "=")]
     Equal,
     #[serde(rename = "!=")]
@@ -79,7 +52,7 @@ pub(crate) enum Is {
 /// Operation: exactly one of the five, where `put` also has a value.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct OperationObject {
+struct OperationObject {
     get: Option<String>,
     get_prefix: Option<String>,
     put: Option<String>,
@@ -96,19 +69,19 @@ pub(crate) fn transaction(content: TxnFile) -> anyhow::Result<Transaction> {
         Some(_) if !put.is_empty() || !delete.is_empty() => {
             bail!("give `then`, or `put` and `delete`, not both");
         }
-        Some(then) => operations("then", then)?,
+        Some(then) => operations("`then`", then)?,
         None => {
             let put = put.into_iter().map(|(key, value)| OperationObject::of_put(key, value));
             let delete = delete.into_iter().map(OperationObject::of_delete);
-            operations("delete", put.chain(delete).map(Object).collect())?
+            operations("`put` and `delete`", put.chain(delete).map(Object).collect())?
         }
     };
-    let otherwise = otherwise.map(|otherwise| operations("else", otherwise)).transpose()?;
+    let otherwise = otherwise.map(|otherwise| operations("`else`", otherwise)).transpose()?;
     if conditions.is_empty() && otherwise.is_some() && !increment.0.values().any(Addend::has_bounds) {
         bail!("`else` needs a condition in `if`");
     }
     if conditions.is_empty() && then.is_empty() && increment.0.is_empty() {
-        bail!("the transaction is empty: it needs `if` or `then`");
+        bail!("the transaction is empty: it needs `if`, `put`, `delete`, `increment` or `then`");
     }
     let when = conditions.into_iter().map(|Object(condition)| condition.try_into());
     Ok(Transaction { when: when.collect::<Result<_, _>>()?, then, otherwise, grant_ms: None })
@@ -121,9 +94,9 @@ fn operations(branch: &str, operations: Vec<Object<OperationObject>>) -> anyhow:
         if let Some(key) = operation.put.as_ref().or(operation.delete.as_ref())
             && !changed.insert(key.clone())
         {
-            bail!("the key `{key}` is changed twice in `{branch}`");
+            bail!("the key `{key}` is changed twice in {branch}");
         }
-        operation.try_into().map_err(|what| anyhow!("operation {number} of `{branch}` {what}"))
+        operation.try_into().map_err(|what| anyhow!("operation {number} of {branch} {what}"))
     };
     (1..).zip(operations).map(operation).collect()
 }
@@ -143,6 +116,14 @@ impl TryFrom<OperationObject> for api::Operation {
 
     fn try_from(operation: OperationObject) -> Result<Self, &'static str> {
         let OperationObject { get, get_prefix, put, delete, delete_prefix, value, lease } = operation;
+        if [&get, &put, &delete].into_iter().flatten().any(String::is_empty) {
+            return Err("has an empty key");
+        }
+        // An unset variable must not select every key.
+        if delete_prefix.as_ref().is_some_and(String::is_empty) {
+            return Err("has an empty prefix; `kv-client delete --all` removes every key");
+        }
+
         let has_value = value.is_some() || lease.is_some();
         match (get, get_prefix, put, delete, delete_prefix) {
             (None, None, Some(key), None, None) => {
@@ -167,14 +148,26 @@ impl TryFrom<Condition> for api::Condition {
 
     fn try_from(condition: Condition) -> anyhow::Result<Self> {
         let Condition { key, value, rev, absent, create_rev, version, lease, is } = condition;
+        if absent.is_some_and(|absent| !absent || is.is_some()) {
+            bail!(
+                "the condition on `{key}` can have `absent` only as true, and without `is`; \
+                 \"version\":0,\"is\":\">\" requires that the key exists"
+            );
+        }
+        if matches!(is, Some(Is::Less | Is::Greater)) && value.as_deref().is_some_and(is_number_or_blank) {
+            bail!(
+                "the condition on `{key}` would compare a number as text; to limit a counter, give its increment a \
+                 `min` or `max`"
+            );
+        }
+
         let tests = [
             value.map(|value| Test::Value(value.into())),
             rev.map(Test::Modified),
             create_rev.map(Test::Created),
             version.map(Test::Version),
             lease.map(|LeaseId(lease)| Test::Lease(lease)),
-            // The relation would have no meaning.
-            absent.then_some(Test::Created(0)).filter(|_| is.is_none()),
+            absent.map(|_| Test::Created(0)),
         ];
         let mut tests = tests.into_iter().flatten();
         match (tests.next(), tests.next()) {
@@ -187,6 +180,12 @@ impl TryFrom<Condition> for api::Condition {
             )),
         }
     }
+}
+
+/// Returns whether a text is a number, or what an unset variable leaves of one.
+fn is_number_or_blank(text: &str) -> bool {
+    let text = text.trim();
+    text.is_empty() || text.parse().is_ok_and(f64::is_finite)
 }
 
 impl From<Is> for Relation {
@@ -219,7 +218,7 @@ mod tests {
                 {"key":"b","create_rev":0},
                 {"key":"c","version":3,"is":"<"},
                 {"key":"d","lease":"1f","is":"!="},
-                {"key":"e","value":"x","is":"="},
+                {"key":"e","value":"2026-01-31","is":"<"},
                 {"key":"f","absent":true}
             ],
             "then": [{"get":"k"}, {"get_prefix":"p/"}, {"put":"k","value":"v","lease":"1f"}],
@@ -234,7 +233,7 @@ mod tests {
                 condition("b", Relation::Equal, Test::Created(0)),
                 condition("c", Relation::Less, Test::Version(3)),
                 condition("d", Relation::NotEqual, Test::Lease(0x1f)),
-                condition("e", Relation::Equal, Test::Value("x".into())),
+                condition("e", Relation::Less, Test::Value("2026-01-31".into())),
                 api::Condition::absent("f"),
             ],
             then: vec![
@@ -255,14 +254,20 @@ mod tests {
         let condition = |text| format!(r#"{{"if":[{text}],"then":[]}}"#);
         let then = |text| format!(r#"{{"then":[{text}]}}"#);
         let table = [
-            (then(""), "the transaction is empty: it needs `if` or `then`"),
+            (then(""), "the transaction is empty"),
             (r#"{"then":[{"get":"a"}],"put":{"a":"1"}}"#.to_owned(), "not both"),
             (r#"{"then":[{"get":"a"}],"else":[]}"#.to_owned(), "`else` needs a condition"),
             (condition(r#"{"key":"a"}"#), "the condition on `a` needs one of value, rev, create_rev"),
             (condition(r#"{"key":"a","rev":1,"version":1}"#), "the condition on `a` needs one of"),
-            (condition(r#"{"key":"a","absent":true,"is":"!="}"#), "the condition on `a` needs one of"),
-            (condition(r#"{"key":"a","rev":1,"is":"=="}"#), "`if[0].is`: unknown variant `==`"),
-            (condition(r#"{"key":"a","lease":7}"#), "`if[0].lease`: invalid type: integer `7`"),
+            (condition(r#"{"key":"a","absent":true,"is":"!=","rev":1}"#), "`absent` only as true"),
+            (condition(r#"{"key":"a","absent":false,"rev":1}"#), "`absent` only as true"),
+            (condition(r#"{"key":"a","value":"49","is":">"}"#), "would compare a number as text"),
+            (condition(r#"{"key":"a","value":"-0.5\n","is":"<"}"#), "would compare a number as text"),
+            (condition(r#"{"key":"a","value":"","is":">"}"#), "would compare a number as text"),
+            (then(r#"{"delete_prefix":""}"#), "operation 1 of `then` has an empty prefix"),
+            (then(r#"{"delete":""}"#), "operation 1 of `then` has an empty key"),
+            (condition(r#"{"key":"a","rev":1,"is":"=="}"#), "`if[0].is`: expected one of `=`"),
+            (condition(r#"{"key":"a","lease":7}"#), "`if[0].lease`: expected a string"),
             (then(r#"{"get":"a"},{}"#), "operation 2 of `then` needs one of get, get_prefix, put"),
             (then(r#"{"get":"a","put":"a"}"#), "operation 1 of `then` needs one of"),
             (then(r#"{"put":"a"}"#), "operation 1 of `then` puts a key without a value"),

@@ -8,7 +8,6 @@ use kv_client::api::{Expect, WriteOp};
 use kv_client::{Outcome, Reason};
 
 use super::lease_flags::LeaseFlags;
-use super::new_value::EmptyFlag;
 use crate::cli::common::context::Context;
 use crate::cli::common::write::{self, Request};
 use crate::cli::io::input;
@@ -40,8 +39,6 @@ pub(crate) struct Cas {
     absent: bool,
     #[command(flatten)]
     lease: LeaseFlags,
-    #[command(flatten)]
-    empty: EmptyFlag,
     #[command(flatten)]
     trace: TraceFlag,
 }
@@ -85,7 +82,7 @@ impl Cas {
         let condition = if self.absent { Some(Expect::Absent) } else { self.rev.map(written_at) };
         let (expect, new) = match (condition, self.first, self.second) {
             (Some(condition), Some(new), None) => (condition, new),
-            (None, Some(expect), Some(new)) => (Expect::Value(input::value(expect)?), new),
+            (None, Some(expect), Some(new)) => (Expect::Value(input::any_value(expect)?), new),
             (Some(_), _, Some(_)) => {
                 usage("with --rev or --absent there is no expected value: pass only the new one")
             }
@@ -94,7 +91,7 @@ impl Cas {
         };
 
         let key = input::bytes(self.key);
-        let value = self.empty.read(new)?;
+        let value = input::value(new)?;
         Ok(match self.lease.expiry() {
             None => Request::Op(WriteOp::Cas { key, expect, value }),
             Some(expiry) => Request::of_one_key(expiry.put(key, Some(expect), value)),

@@ -1,4 +1,4 @@
-//! `delete KEY`, `delete --prefix PREFIX`, `delete --from KEY --to KEY`
+//! `delete KEY`, `delete --prefix PREFIX`, `delete --from KEY --to KEY`, `delete --all`
 
 use std::ffi::OsString;
 
@@ -18,10 +18,11 @@ use crate::cli::usage::patterns;
 #[derive(Debug, Args)]
 #[command(override_usage = "kv-client delete [OPTIONS] <KEY>
        kv-client delete [OPTIONS] --prefix <PREFIX>
-       kv-client delete [OPTIONS] --from <KEY> --to <KEY>")]
+       kv-client delete [OPTIONS] --from <KEY> --to <KEY>
+       kv-client delete [OPTIONS] --all")]
 pub(crate) struct Delete {
     /// Key, 1 to 4096 bytes
-    #[arg(required_unless_present_any = ["prefix", "from", "to"])]
+    #[arg(required_unless_present_any = ["prefix", "from", "to", "all"])]
     key: Option<OsString>,
     /// Remove all keys that begin with PREFIX
     #[arg(long, conflicts_with_all = ["key", "from", "to"])]
@@ -32,32 +33,39 @@ pub(crate) struct Delete {
     /// Remove all keys before this one, without it
     #[arg(long, value_name = "KEY", conflicts_with = "key")]
     to: Option<OsString>,
+    /// Remove every key
+    #[arg(long, conflicts_with_all = ["key", "prefix", "from", "to"])]
+    all: bool,
     #[command(flatten)]
     trace: TraceFlag,
 }
 
 impl Delete {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let keys = match (self.key, self.prefix) {
-            (Some(key), _) => {
-                let key = input::bytes(key);
-                let read = || Ok(WriteOp::Delete { key: key.clone() });
-                return match write::execute(read, self.trace, context).await {
-                    Ok((ended, trace)) => tell(&key, &ended.outcome, trace, context),
-                    Err(exit) => exit,
-                };
-            }
-            // A script whose variable is not set must not remove everything.
-            (None, Some(prefix)) if prefix.is_empty() => {
-                return Exit::Usage.because("the prefix is empty; to remove all keys, use --from \"\"");
-            }
-            (None, Some(prefix)) => KeyRange::of_prefix(input::bytes(prefix)),
-            (None, None) => {
-                let from = self.from.map(input::bytes).unwrap_or_default();
-                KeyRange { from, to: self.to.map(input::bytes) }
-            }
+        let trace = self.trace;
+        let Some(key) = self.key.clone().map(input::bytes) else {
+            return delete_range::run(|| self.range(), trace, context).await;
         };
-        delete_range::run(keys, self.trace, context).await
+        match write::execute(|| Ok(WriteOp::Delete { key: key.clone() }), trace, context).await {
+            Ok((ended, trace)) => tell(&key, &ended.outcome, trace, context),
+            Err(exit) => exit,
+        }
+    }
+
+    fn range(self) -> Result<KeyRange, Exit> {
+        if self.all {
+            return Ok(KeyRange::default());
+        }
+        if let Some(prefix) = self.prefix {
+            return Ok(KeyRange::of_prefix(input::bound(prefix, "the prefix")?));
+        }
+
+        let from = self.from.map(|from| input::bound(from, "--from")).transpose()?.unwrap_or_default();
+        let to = self.to.map(|to| input::bound(to, "--to")).transpose()?;
+        if to.as_ref().is_some_and(|to| *to <= from) {
+            return Err(Exit::Usage.because("nothing was sent: --to must sort after --from"));
+        }
+        Ok(KeyRange { from, to })
     }
 }
 

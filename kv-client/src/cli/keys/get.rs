@@ -46,6 +46,10 @@ pub(crate) enum Freshness {
 
 impl Get {
     pub(crate) async fn run(self, context: &Context) -> Exit {
+        if self.raw && context.format == Format::Json {
+            return Exit::Usage.because("--raw cannot be combined with JSON output; add --output simple");
+        }
+
         let Followed { client, trace } = context.followed(self.trace);
         let (key, at, consistency) = (input::bytes(self.key), self.earlier.at(), self.consistency.into());
         let page = match (at, context.format) {

@@ -7,7 +7,6 @@ use kv_client::Expiry;
 use kv_client::api::WriteOp;
 
 use super::lease_flags::LeaseFlags;
-use super::new_value::EmptyFlag;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::common::write::{self, Request};
@@ -22,7 +21,7 @@ use crate::cli::io::trace_id::TraceFlag;
 pub(crate) struct Put {
     /// Key, 1 to 4096 bytes
     key: OsString,
-    /// Value, up to 2 MiB; `-` reads it from stdin, `@FILE` from a file, byte for byte
+    /// Value, up to 2 MiB; `-` reads it from stdin, `@FILE` from a file, byte for byte. Empty input is refused; pass "" for an empty value
     value: OsString,
     #[command(flatten)]
     lease: LeaseFlags,
@@ -30,18 +29,16 @@ pub(crate) struct Put {
     #[arg(long, conflicts_with_all = ["ttl", "lease"])]
     keep_lease: bool,
     #[command(flatten)]
-    empty: EmptyFlag,
-    #[command(flatten)]
     trace: TraceFlag,
 }
 
 impl Put {
     pub(crate) async fn run(self, context: &Context) -> Exit {
-        let Self { key, value, lease, keep_lease, empty, trace } = self;
+        let Self { key, value, lease, keep_lease, trace } = self;
         let expiry = if keep_lease { Expiry::Keep } else { lease.expiry().unwrap_or(Expiry::Never) };
         let read = || {
             let key = input::bytes(key);
-            let value = empty.read(value)?;
+            let value = input::value(value)?;
             Ok(match expiry {
                 Expiry::Never => Request::Op(WriteOp::Put { key, value }),
                 expiry => Request::of_one_key(expiry.put(key, None, value)),

@@ -11,10 +11,10 @@ use super::get::PairObject;
 use crate::cli::common::context::Context;
 use crate::cli::common::read::Metadata;
 use crate::cli::common::write::{self, WriteResult};
-use crate::cli::io::output::{Fields, WriteObject, note, print};
+use crate::cli::io::output::{Fields, WriteObject, print};
 use crate::cli::{Exit, Format};
 
-/// JSON of a transaction with branches.
+/// JSON of a transaction that was committed.
 #[derive(Debug, Serialize)]
 struct PerformedObject<'a> {
     #[serde(flatten)]
@@ -54,7 +54,7 @@ struct KeyObject<'a> {
     metadata: Metadata,
 }
 
-/// Prints the outcome of `txn`, and the results if it has branches. Returns its exit code.
+/// Prints the outcome of `txn` and its results. Returns its exit code.
 pub(crate) fn tell(ended: &WriteResult, trace: Option<u128>, context: &Context) -> Exit {
     let outcome = &ended.outcome;
     let (Some(performed), Outcome::Committed { revision, .. }) = (&ended.performed, outcome) else {
@@ -79,22 +79,29 @@ pub(crate) fn tell(ended: &WriteResult, trace: Option<u128>, context: &Context) 
         "; a condition did not hold, so `else` was performed".to_owned()
     };
     let exit = write::tell_as(outcome, &object, &format!("committed at revision {revision}{why}"), context);
-    if context.format == Format::Simple {
-        // The outcome is known, so an output error does not change the exit code.
-        let _ = print(&text(results, Fields::of_stdout()));
-        if results.contains(&OperationResult::Compacted) {
-            note(
-                "keys that the transaction read are missing: their state is no longer kept, or no node answered in time",
-            );
-        }
-        if results.iter().any(|result| matches!(result, OperationResult::Got { more: true, .. })) {
-            note(format_args!(
-                "there are more keys: a transaction reads up to {PAGE_KEYS_MAX} of a prefix, `list PREFIX --rev {}` all",
-                performed.seen
-            ));
-        }
+    if context.format == Format::Json {
+        return exit;
     }
-    exit
+
+    // The outcome is known, so an output error does not change the exit code.
+    let _ = print(&text(results, Fields::of_stdout()));
+    let (failure, gap) = if results.contains(&OperationResult::Compacted) {
+        let gap = "keys that the transaction read are missing: their state is no longer kept, or no node answered in time";
+        (Exit::NotApplied, gap.to_owned())
+    } else if results.iter().any(|result| matches!(result, OperationResult::Got { more: true, .. })) {
+        let gap = format!(
+            "there are more keys: a transaction reads up to {PAGE_KEYS_MAX} of a prefix, `list PREFIX --rev {}` all",
+            performed.seen
+        );
+        (Exit::Limit, gap)
+    } else {
+        return exit;
+    };
+    // After a write, a failure would make a script repeat it.
+    let only_reads = results
+        .iter()
+        .all(|result| matches!(result, OperationResult::Got { .. } | OperationResult::Compacted));
+    if only_reads { failure.because(gap) } else { exit.because(gap) }
 }
 
 fn object(result: &OperationResult) -> ResultObject<'_> {

@@ -57,6 +57,10 @@ async fn status(context: &Context) -> Result<(), Exit> {
 
 /// Changes users or roles, and prints the outcome. `done` says what was done.
 pub(crate) async fn change(change: AuthChange, done: &str, context: &Context) -> Exit {
+    if let Err(exit) = context.require_no_token_file() {
+        return exit;
+    }
+
     let outcome = match context.client.change_auth(change).await {
         Ok(AuthChanged::Done { revision }) => Outcome::Committed { revision, existed: false },
         Ok(AuthChanged::Refused(error)) => return refused(error, context),

@@ -73,25 +73,37 @@ enum Allowed {
 #[derive(Debug, Args)]
 struct Keys {
     /// Key, or the first one of a range
-    key: OsString,
+    #[arg(required_unless_present = "all")]
+    key: Option<OsString>,
     /// End of the range, which is not part of it
     range_end: Option<OsString>,
-    /// All keys that begin with KEY; every key if it is empty
+    /// All keys that begin with KEY
     #[arg(long, conflicts_with_all = ["range_end", "from_key"])]
     prefix: bool,
     /// All keys from KEY on
     #[arg(long, conflicts_with = "range_end")]
     from_key: bool,
+    /// The range of all keys
+    #[arg(long, conflicts_with_all = ["key", "prefix", "from_key"])]
+    all: bool,
 }
 
-impl From<Keys> for KeyRange {
-    fn from(Keys { key, range_end, prefix, from_key }: Keys) -> Self {
-        let from = input::bytes(key);
-        match range_end {
-            Some(end) => Self { from, to: Some(input::bytes(end)) },
-            None if prefix => Self::of_prefix(from),
-            None if from_key => Self { from, to: None },
-            None => Self::of_key(from),
+impl Keys {
+    fn range(self) -> Result<KeyRange, Exit> {
+        if self.all {
+            return Ok(KeyRange::default());
+        }
+
+        let from = input::bound(self.key.unwrap_or_default(), "the key")?;
+        match self.range_end.map(input::bytes) {
+            Some(end) if end <= from => {
+                Err(Exit::Usage
+                    .because("nothing was sent: the end of the range must sort after its first key"))
+            }
+            Some(end) => Ok(KeyRange { from, to: Some(end) }),
+            None if self.prefix => Ok(KeyRange::of_prefix(from)),
+            None if self.from_key => Ok(KeyRange { from, to: None }),
+            None => Ok(KeyRange::of_key(from)),
         }
     }
 }
@@ -107,6 +119,10 @@ struct PermissionObject<'a> {
 
 impl Role {
     pub(crate) async fn run(self, context: &Context) -> Exit {
+        self.execute(context).await.unwrap_or_else(|exit| exit)
+    }
+
+    async fn execute(self, context: &Context) -> Result<Exit, Exit> {
         let (change_to, done) = match self.verb {
             Verb::Add { role } => {
                 let done = format!("role {role} is added");
@@ -123,17 +139,17 @@ impl Role {
                     Allowed::Readwrite => Access::ReadWrite,
                 };
                 let done = format!("role {role} has the permission");
-                let permission = Permission { keys: keys.into(), access };
+                let permission = Permission { keys: keys.range()?, access };
                 (AuthChange::GrantPermission { role, permission }, done)
             }
             Verb::RevokePermission { role, keys } => {
                 let done = format!("role {role} no longer has the permission");
-                (AuthChange::RevokePermission { role, keys: keys.into() }, done)
+                (AuthChange::RevokePermission { role, keys: keys.range()? }, done)
             }
-            Verb::Get { role } => return show(role, context).await.err().unwrap_or(Exit::Done),
-            Verb::List => return print_names(AuthQuestion::Roles, context).await.err().unwrap_or(Exit::Done),
+            Verb::Get { role } => return show(role, context).await.map(|()| Exit::Done),
+            Verb::List => return print_names(AuthQuestion::Roles, context).await.map(|()| Exit::Done),
         };
-        change(change_to, &done, context).await
+        Ok(change(change_to, &done, context).await)
     }
 }
 

@@ -5,9 +5,10 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::{ArgGroup, Args};
-use kv_client::UserKey;
 use kv_client::api::{Access, AuthAnswer, AuthChange, AuthQuestion, KeyRange, Permission};
+use kv_client::{UserKey, terminal};
 
 use super::{create, register};
 use crate::cli::Exit;
@@ -18,13 +19,16 @@ use crate::cli::users::auth::{ask, change};
 
 /// Flags of the command.
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("rights").required(true).args(["prefix", "role"])))]
+#[command(group(ArgGroup::new("rights").required(true).args(["prefix", "all", "role"])))]
 pub(super) struct Application {
     /// Name of the user
     name: String,
     /// Keys that it may read and change, by a new role with its name. Can be repeated
     #[arg(long)]
     prefix: Vec<OsString>,
+    /// It may read and change every key
+    #[arg(long)]
+    all: bool,
     /// It may only read them
     #[arg(long, conflicts_with = "role")]
     read_only: bool,
@@ -41,6 +45,7 @@ const SETTINGS_FILE: &str = "client.toml";
 
 impl Application {
     pub(super) async fn add(self, context: &Context) -> Result<Exit, Exit> {
+        let prefixes = self.prefixes()?;
         let folder = self.folder()?;
         let Self { name, .. } = &self;
         self.check_role(context).await?;
@@ -50,7 +55,7 @@ impl Application {
         // Without its user, the key in the folder is of no use.
         done(change(add, &format!("user {name} is added"), context).await)
             .inspect_err(|_| remove(&folder))?;
-        self.equip(&key, &folder, context).await.inspect_err(|_| {
+        self.equip(prefixes, &key, &folder, context).await.inspect_err(|_| {
             note(format_args!(
                 "user {name} is not complete. To begin again, delete it, any new role of its name, and {}",
                 folder.display()
@@ -64,6 +69,14 @@ impl Application {
             ));
         }
         Ok(Exit::Done)
+    }
+
+    /// Returns the prefixes for the new role. The empty one covers every key.
+    fn prefixes(&self) -> Result<Vec<Bytes>, Exit> {
+        if self.all {
+            return Ok(vec![Bytes::new()]);
+        }
+        self.prefix.iter().map(|prefix| input::bound(prefix.clone(), "the prefix")).collect()
     }
 
     fn folder(&self) -> Result<PathBuf, Exit> {
@@ -93,16 +106,23 @@ impl Application {
     }
 
     /// Gives the user its rights and its key.
-    async fn equip(&self, key: &UserKey, folder: &Path, context: &Context) -> Result<(), Exit> {
+    async fn equip(
+        &self,
+        prefixes: Vec<Bytes>,
+        key: &UserKey,
+        folder: &Path,
+        context: &Context,
+    ) -> Result<(), Exit> {
         let user = self.name.clone();
         let role = self.role.clone().unwrap_or_else(|| user.clone());
         if self.role.is_none() {
             done(change(AuthChange::AddRole(role.clone()), &format!("role {role} is added"), context).await)?;
         }
         let access = if self.read_only { Access::Read } else { Access::ReadWrite };
-        for prefix in &self.prefix {
-            let permission = Permission { keys: KeyRange::of_prefix(input::bytes(prefix.clone())), access };
-            let sentence = format!("role {role} has {} for the prefix {prefix:?}", access.word());
+        for prefix in prefixes {
+            let sentence =
+                format!("role {role} has {} for the prefix \"{}\"", access.word(), terminal::field(&prefix));
+            let permission = Permission { keys: KeyRange::of_prefix(prefix), access };
             done(
                 change(AuthChange::GrantPermission { role: role.clone(), permission }, &sentence, context)
                     .await,
