@@ -61,7 +61,7 @@ pub(crate) struct Options {
 pub(crate) fn read(path: &Path, bytes: Vec<u8>, options: &Options) -> anyhow::Result<(FileFormat, Content)> {
     ensure!(!bytes.ends_with(FAILURE_MARK.as_bytes()), "it comes from an export that has failed");
     let mut budget = options.budget;
-    let text = text::decode(bytes, options.encoding, &mut budget)?;
+    let text = text::decode(&bytes, options.encoding, &mut budget)?;
     let (format, mut content) = match parse(path, &text, options, budget) {
         Ok(parsed) => parsed,
         Err(error) if error.is::<TooLarge>() => return Err(error),

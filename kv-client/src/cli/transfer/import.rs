@@ -75,8 +75,8 @@ pub(crate) struct Import {
     /// JSON, YAML and TOML: make a key of each item of a list, as in servers/0/url [default: one key with the list as JSON]
     #[arg(long)]
     split_lists: bool,
-    /// Encoding of a file that is neither UTF-8 nor UTF-16
-    #[arg(long, value_enum)]
+    /// Encoding of a file without a byte-order mark, such as windows-1252, utf-16le or shift_jis [default: utf-8]
+    #[arg(long)]
     encoding: Option<Encoding>,
 }
 

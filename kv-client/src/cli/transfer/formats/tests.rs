@@ -7,7 +7,7 @@ use std::path::Path;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;
 
-use super::{Budget, Columns, Encoding, FileFormat, Options, Pair, folder, read, write};
+use super::{Budget, Columns, FileFormat, Options, Pair, folder, read, write};
 
 /// Reads a file, and returns its pairs as `key=value`, or the error.
 fn pairs_with(name: &str, bytes: impl AsRef<[u8]>, columns: &Columns) -> Result<Vec<String>, String> {
@@ -99,7 +99,7 @@ fn values_keep_their_spelling() {
             &["a=no", "b=010", "c=", "d=[\"x\",1,\"2\"]", "null=l\n"],
         ),
         ("a.yml", "a: &a {x: 1, y: 2}\nb:\n  <<: *a\n  y: 3\n", &["a/x=1", "a/y=2", "b/x=1", "b/y=3"]),
-        (".env", "A='x\\n#\ny'\nB=\"\\\"\\n\"\nC=a#b=$A\nD=\n", &["A=x\\n#\ny", "B=\"\n", "C=a#b=$A", "D="]),
+        (".env", "A='x\\n#\ny'\nB=\"\\\"\\n\"\nC=a#b=$Z\nD=\n", &["A=x\\n#\ny", "B=\"\n", "C=a#b=$Z", "D="]),
         ("a.csv", "key,value\na,\"x,\"\"y\"\"\nz\"\nb, 5\" \nc,\n", &["a=x,\"y\"\nz", "b= 5\" ", "c="]),
         ("a.csv", "key,value\na,'=1\nb,'-x'\nc,'x\nd,-1\n", &["a==1", "b='-x'", "c='x", "d=-1"]),
         ("-", "{\"key\":\"a\",\"value\":\"b\"}\n", &["a=b"]),
@@ -169,7 +169,6 @@ fn a_mistake_names_its_line_and_cause() {
         let error = pairs(name, &file).unwrap_err();
         assert!(error.contains(expected), "{file}: {error}");
     }
-    assert!(pairs("-", b"A=1\nB=caf\xe9\n").unwrap_err().contains("line 2 is not text in UTF-8"));
 }
 
 #[test]
@@ -251,10 +250,22 @@ fn traces_of_pasting_are_named_in_every_format() {
 }
 
 #[test]
-fn windows_1252_is_read_on_request() {
-    let options = Options { encoding: Some(Encoding::Windows1252), ..Options::default() };
-    assert_eq!(pairs_by("-", b"key;value\r\ncaf\xe9;5 \x80\x9f\r\n", &options).unwrap(), ["café=5 €Ÿ"]);
-    assert!(pairs_by("-", "key;value\ncafé;5\n", &options).unwrap_err().contains("it is UTF-8"));
+fn any_encoding_is_read_on_request() {
+    for (label, bytes, expected) in [
+        ("windows-1252", &b"key;value\r\ncaf\xe9;5 \x80\x9f\r\n"[..], "café=5 €Ÿ"),
+        ("shift_jis", b"A=\"\x95\x5c\"\n", "A=表"),
+        ("utf-16le", b"A\0=\0b\0\n\0", "A=b"),
+    ] {
+        let options = Options { encoding: Some(label.parse().unwrap()), ..Options::default() };
+        assert_eq!(pairs_by("-", bytes, &options).unwrap(), [expected]);
+        assert!(pairs("a.properties", bytes).unwrap_err().contains("--encoding"), "{label}");
+    }
+}
+
+#[test]
+fn a_byte_order_mark_never_becomes_part_of_a_key() {
+    let error = pairs("a.properties", "\u{feff}a=1\n\u{feff}b=2\n").unwrap_err();
+    assert!(error.starts_with("line 2 begins with an invisible character"), "{error}");
 }
 
 #[test]
