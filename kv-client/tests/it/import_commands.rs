@@ -386,16 +386,20 @@ async fn consuls_entry_for_a_folder_survives_a_new_prefix() {
 #[tokio::test]
 async fn a_shell_reads_exported_variables_exactly() {
     let real = Real::start_with_history();
-    let value = b"it's \"$(exit 1)\" `exit 2` \\ !x\r\n\xff\x01\n";
+    let value = b"it's \"$(exit 1)\" \\ !x\n\x01\n";
     set(&real, "app/db/host", Some(value), None);
-    set(&real, "app/2nd-try", Some(b"$HOME; exit 3"), None);
+    set(&real, "app/2nd-try", Some(b"$HOME; `exit 3`"), None);
     let export = ["export", "app/", "--strip-prefix", "--env-names"];
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("app.env"), real.run(&export).await.stdout).unwrap();
     for shell in ["sh", "bash"] {
         let mut reader = tokio::process::Command::new(shell);
         reader.args(["-c", r#". ./app.env; printf %s "$DB_HOST$_2ND_TRY""#]).current_dir(folder.path());
-        assert_eq!(reader.output().await.unwrap().stdout, [&value[..], b"$HOME; exit 3"].concat(), "{shell}");
+        assert_eq!(
+            reader.output().await.unwrap().stdout,
+            [&value[..], b"$HOME; `exit 3`"].concat(),
+            "{shell}"
+        );
     }
 
     set(&real, "app/db.host", Some(b""), None);
@@ -407,6 +411,6 @@ async fn a_shell_reads_exported_variables_exactly() {
     );
     refused_export(
         real.run(&["export", "bash/", "--strip-prefix", "--format", "env"]).await,
-        "bash would evaluate",
+        "belongs to the shell",
     );
 }

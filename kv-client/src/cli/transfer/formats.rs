@@ -149,7 +149,7 @@ pub(crate) fn write(format: FileFormat, pairs: &[Pair], revision: u64) -> anyhow
         FileFormat::Yaml => yaml::write(pairs),
         FileFormat::Toml => toml::write(pairs),
         FileFormat::Properties => properties::write(pairs),
-        FileFormat::Env => dotenv::write(pairs),
+        FileFormat::Env => variables::write_keys(pairs),
         FileFormat::Csv => csv::write(pairs),
         FileFormat::Consul => consul::write(pairs),
         FileFormat::Etcd => etcd::write(pairs, revision),

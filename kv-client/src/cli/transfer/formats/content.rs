@@ -1,5 +1,7 @@
 //! Keys and values on their way from or to a file.
 
+use std::collections::BTreeSet;
+
 use anyhow::{anyhow, bail, ensure};
 use bytes::Bytes;
 use indicatif::HumanBytes;
@@ -51,6 +53,8 @@ pub(crate) struct Content {
     pub(crate) budget: Budget,
     /// True if each item of a list becomes a key.
     pub(super) splits_lists: bool,
+    /// Lists whose items are keys, each as the beginning of those keys: `hosts/` or `hosts[`.
+    pub(super) lists: BTreeSet<Bytes>,
 }
 
 impl Content {
@@ -62,6 +66,7 @@ impl Content {
             size_max: SIZE_MAX,
             budget,
             splits_lists: false,
+            lists: BTreeSet::new(),
         }
     }
 
@@ -84,6 +89,21 @@ impl Content {
         Ok(())
     }
 
+    /// Records that the keys that begin with `prefix` are the items of a list.
+    pub(super) fn add_list(&mut self, prefix: &[u8]) -> anyhow::Result<()> {
+        if !self.lists.contains(prefix) {
+            self.budget.charge(PAIR_MEMORY + prefix.len())?;
+            self.lists.insert(Bytes::copy_from_slice(prefix));
+        }
+        Ok(())
+    }
+
+    /// Sorts the pairs by key, and keeps only the last line of each key.
+    pub(super) fn keep_last_values(&mut self) {
+        self.pairs.sort_unstable_by(|a, b| a.key.cmp(&b.key).then(b.line.cmp(&a.line)));
+        self.pairs.dedup_by(|a, b| a.key == b.key);
+    }
+
     /// Sorts the pairs by key, and removes exact repetitions.
     ///
     /// # Errors
@@ -99,7 +119,8 @@ impl Content {
     }
 }
 
-/// Returns a key or another text of the user for a message: in backticks, on one line, and not too long.
+/// Returns a key or a name for a message: in backticks, on one line, and not too long. A value may be a secret, so no
+/// message has one.
 pub(crate) fn quoted(bytes: impl AsRef<[u8]>) -> String {
     let text = terminal::field(bytes.as_ref());
     match text.char_indices().nth(QUOTED_CHARACTERS_MAX) {

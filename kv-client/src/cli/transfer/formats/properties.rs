@@ -76,6 +76,7 @@ fn read_document(document: &Document<&str>, content: &mut Content) -> anyhow::Re
         let decoded = |text| unescaped(text).with_context(|| format!("line {number}"));
         content.add(Pair::new(number, decoded(key)?, decoded(value)?))?;
     }
+    content.keep_last_values();
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! All formats from the outside: files as people save them, mistakes, and round trips.
 
+mod dotenv;
+
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -146,7 +148,7 @@ fn a_mistake_names_its_line_and_cause() {
         ("-", "a: &a\n  b: *a\n".into(), "line 2: an alias is inside its own anchor"),
         ("a.yaml", "- ".repeat(1_000), "more than 100 levels"),
         ("-", "A='1\n2'\nB\n".into(), "line 3: expected NAME=value"),
-        ("-", "A=\"1\nB=\"2\"\n".into(), "line 1: `2\"` follows the closing quote"),
+        ("-", "A=\"1\nB=\"2\"\n".into(), "line 1: text follows the closing quote"),
         ("a.csv", "a,1\nb,2\n".into(), "--no-header"),
         ("-", "key,value\n\na,1,5\n".into(), "line 3: the row has more than 2 cells"),
         ("-", "key,value\na,\"1\nb,2\n".into(), "line 2: a quote is not closed"),
@@ -168,6 +170,40 @@ fn a_mistake_names_its_line_and_cause() {
     for (name, file, expected) in table {
         let error = pairs(name, &file).unwrap_err();
         assert!(error.contains(expected), "{file}: {error}");
+    }
+}
+
+#[test]
+fn the_last_value_of_a_name_counts_in_env_and_properties() {
+    for name in ["a.env", "a.properties"] {
+        assert_eq!(pairs(name, "A=2\nB=1\nA=3\nA=1\n").unwrap(), ["A=1", "B=1"]);
+    }
+}
+
+#[test]
+fn a_later_document_replaces_a_list() {
+    let merged = |name: &str, file: &str| {
+        let options = Options { documents: vec![1, 2], splits_lists: name == "a.yaml", ..Options::default() };
+        pairs_by(name, file, &options).unwrap().join(" ")
+    };
+    for (file, expected) in [
+        ("a: [x, y]\nab: [z]\n---\na: [w]\n", "a/0=w ab/0=z"),
+        ("a: [x, y]\n---\na: []\n", "a=[]"),
+        ("a: []\n---\na: [x]\n", "a/0=x"),
+        ("a: [x, y]\n---\na: v,w\n", "a=v,w"),
+        ("a: {b: [{c: 1, d: [2]}], e: 3}\n---\na: {b: [{c: 4}]}\n", "a/b/0/c=4 a/e=3"),
+        ("a: {0: x, 1: y}\n---\na: {0: z}\n", "a/0=z a/1=y"),
+    ] {
+        assert_eq!(merged("a.yaml", file), expected, "{file}");
+    }
+    for (file, expected) in [
+        ("a[0]=x\na[1]=y\nab[0]=z\n#---\na[0]=w\n", "a[0]=w ab[0]=z"),
+        ("a[0].b=1\na[0].c=2\n#---\na[0].b=3\n", "a[0].b=3"),
+        ("a[0]=x\n#---\na=\n", "a="),
+        ("a=x,y\n#---\na[0]=z\n", "a[0]=z"),
+        ("a[404]=x\n#---\na[500]=y\n", "a[404]=x a[500]=y"),
+    ] {
+        assert_eq!(merged("a.properties", file), expected, "{file}");
     }
 }
 

@@ -92,6 +92,7 @@ pub(super) fn flatten(path: &str, member: &Member<'_>, content: &mut Content) ->
         }
         Kind::List(items) if content.splits_lists && !items.is_empty() => {
             key.push('/');
+            content.add_list(key.as_bytes())?;
             for (index, item) in items.iter().enumerate() {
                 flatten(&key, &Member { name: index.to_string().into(), node: item.clone() }, content)?;
             }
