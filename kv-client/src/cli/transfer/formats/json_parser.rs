@@ -1,56 +1,48 @@
 //! Parser for large JSON files (RFC 8259), which reads one member or element at a time. It also accepts comments
 //! and trailing commas, as .NET and VS Code do in their settings.
 //!
-//! serde_json decodes the strings. It cannot read the whole file, because it changes the spelling of numbers, rounds
-//! long ones, and does not tell the line of a value.
+//! The tokens come from jsonc-parser. Its tree would not fit the memory budget, and serde_json changes the spelling of
+//! numbers and does not tell the line of a value.
 
 use std::borrow::Cow;
 
 use anyhow::anyhow;
+use jsonc_parser::errors::ParseError;
+use jsonc_parser::tokens::Token;
+use jsonc_parser::{Scanner, ScannerOptions};
 use kv_client::api::VALUE_SIZE_MAX;
 use serde::de::IgnoredAny;
 
 use super::budget::TooLarge;
-use super::content::quoted;
 use super::tree::{DEPTH_MAX, Kind, Member, Node};
 
 pub(super) struct Parser<'a> {
-    rest: &'a str,
+    text: &'a str,
+    scanner: Scanner<'a>,
+    /// Token that was scanned and not yet taken.
+    next: Option<Result<Token<'a>, ParseError>>,
+    /// Offset and line of the last token that was scanned.
+    offset: usize,
     line: usize,
     depth: usize,
 }
 
 impl<'a> Parser<'a> {
     pub(super) fn new(text: &'a str) -> Self {
-        Self { rest: text, line: 1, depth: 0 }
+        Self { text, scanner: Scanner::new(text, &STRICT), next: None, offset: 0, line: 1, depth: 0 }
     }
 
-    /// Skips white space and comments, and returns the next byte.
+    /// Skips white space and comments, and returns the first byte of the next token.
     pub(super) fn peek(&mut self) -> Option<u8> {
-        loop {
-            match *self.rest.as_bytes().first()? {
-                b'\n' => self.line += 1,
-                b' ' | b'\t' | b'\r' => {}
-                b'/' if self.skip_comment() => continue,
-                byte => return Some(byte),
-            }
-            self.rest = &self.rest[1..];
+        let text = self.text.as_bytes();
+        while matches!(self.next, None | Some(Ok(Token::CommentLine(_) | Token::CommentBlock(_)))) {
+            self.next = self.scanner.scan().transpose();
+            let start = self.scanner.token_start();
+            self.line += text[self.offset..start].iter().filter(|byte| **byte == b'\n').count();
+            self.offset = start;
+            self.next.as_ref()?;
         }
-    }
-
-    /// Skips a comment, and returns whether a complete one was next.
-    fn skip_comment(&mut self) -> bool {
-        if self.rest.starts_with("//") {
-            self.rest = self.rest.trim_start_matches(|character| character != '\n');
-            return true;
-        }
-        let Some((comment, rest)) = self.rest.strip_prefix("/*").and_then(|rest| rest.split_once("*/"))
-        else {
-            return false;
-        };
-        self.line += comment.matches('\n').count();
-        self.rest = rest;
-        true
+        text.get(self.offset).copied()
     }
 
     /// Returns the number of the current line, from 1.
@@ -78,7 +70,6 @@ impl<'a> Parser<'a> {
         }
 
         let kind = match first {
-            Some(b'"') => Kind::Text(self.string()?),
             Some(b'{') => {
                 let mut members = Vec::new();
                 self.members(|parser, name| {
@@ -95,7 +86,7 @@ impl<'a> Parser<'a> {
                 })?;
                 Kind::List(nodes.into())
             }
-            _ => self.literal()?,
+            _ => self.scalar()?,
         };
         Ok(Node { line, kind })
     }
@@ -118,10 +109,12 @@ impl<'a> Parser<'a> {
             return Err(self.expected("an object {..}"));
         }
         self.items(b'}', &mut |parser| {
-            if parser.peek() != Some(b'"') {
+            parser.peek();
+            let Some(Ok(Token::String(name))) =
+                parser.next.take_if(|next| matches!(next, Ok(Token::String(_))))
+            else {
                 return Err(parser.expected("a name in double quotes"));
-            }
-            let name = parser.string()?;
+            };
             if !parser.take(b':') {
                 return Err(parser.expected("`:`"));
             }
@@ -160,67 +153,41 @@ impl<'a> Parser<'a> {
         Ok(())
     }
 
-    /// Reads a string, whose quote is the next byte.
-    fn string(&mut self) -> anyhow::Result<Cow<'a, str>> {
-        let bytes = self.rest.as_bytes();
-        let mut end = 1;
-        let mut is_plain = true;
-        loop {
-            match bytes.get(end) {
-                Some(b'"') => break,
-                None | Some(b'\n') => return Err(anyhow!("line {}: a quote is not closed", self.line)),
-                Some(b'\\') => {
-                    is_plain = false;
-                    end += 1;
-                }
-                Some(byte) => is_plain &= *byte >= b' ',
+    /// Reads the token that [`Self::peek`] has scanned as a value.
+    fn scalar(&mut self) -> anyhow::Result<Kind<'a>> {
+        let kind = match &mut self.next {
+            Some(Ok(Token::String(text))) => Kind::Text(std::mem::take(text)),
+            Some(Ok(Token::Number(number))) => Kind::Literal(Cow::Borrowed(number)),
+            Some(Ok(Token::Boolean(is_true))) => {
+                Kind::Literal(if *is_true { "true" } else { "false" }.into())
             }
-            end += 1;
-        }
-        let (string, rest) = self.rest.split_at(end + 1);
-        self.rest = rest;
-        if is_plain {
-            return Ok(Cow::Borrowed(&string[1..end]));
-        }
-        serde_json::from_str(string).map(Cow::Owned).map_err(|_| {
-            anyhow!("line {}: {} has an invalid escape or a control character", self.line, quoted(string))
-        })
-    }
-
-    fn literal(&mut self) -> anyhow::Result<Kind<'a>> {
-        let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
-        let (word, rest) = self.rest.split_at(self.rest.bytes().take_while(is_part).count());
-        let kind = match word {
-            "null" => Kind::Null,
-            word if is_literal(word) => Kind::Literal(word.into()),
+            Some(Ok(Token::Null)) => Kind::Null,
             _ => return Err(self.expected("a value")),
         };
-        self.rest = rest;
+        self.next = None;
         Ok(kind)
     }
 
     fn take(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         if is_next {
-            self.rest = &self.rest[1..];
+            self.next = None;
         }
         is_next
     }
 
-    fn expected(&self, what: &str) -> anyhow::Error {
+    /// Returns the error for the next token. It does not show the token, which may be a secret.
+    fn expected(&mut self, what: &str) -> anyhow::Error {
+        let first = self.peek();
         let line = self.line;
-        if self.rest.starts_with("/*") {
-            return anyhow!("line {line}: a comment is not closed with `*/`");
-        }
-        if self.rest.starts_with('#') {
-            return anyhow!("line {line}: a comment in JSON begins with `//`, not with `#`");
-        }
-        match self.rest.lines().next() {
-            None => anyhow!("line {line}: expected {what}, but the file ends; is it complete?"),
-            Some(found) => {
-                let found: String = found.chars().take(FOUND_CHARACTERS_MAX).collect();
-                anyhow!("line {line}: expected {what} in JSON, not {}", quoted(found))
-            }
+        match (first, &self.next) {
+            (None, _) => anyhow!("line {line}: expected {what}, but the file ends; is it complete?"),
+            (Some(b'#'), _) => anyhow!("line {line}: a comment in JSON begins with `//`, not with `#`"),
+            (Some(b'"'), Some(Err(_))) => anyhow!(
+                "line {line}: invalid JSON: a string is not closed, or has an invalid escape or a control character"
+            ),
+            (Some(b'/'), Some(Err(error))) => anyhow!("line {line}: invalid JSON: {}", error.kind()),
+            _ => anyhow!("line {line}: expected {what} in JSON"),
         }
     }
 }
@@ -233,4 +200,12 @@ pub(super) fn is_literal(word: &str) -> bool {
 
 /// Each item takes two bytes in the text of a value, at least. The addition is for the fields of a record around it.
 const NODE_COUNT_MAX: usize = VALUE_SIZE_MAX / 2 + 100;
-const FOUND_CHARACTERS_MAX: usize = 20;
+/// Turns off the extensions of JSON5.
+const STRICT: ScannerOptions = ScannerOptions {
+    allow_single_quoted_strings: false,
+    allow_hexadecimal_numbers: false,
+    allow_unary_plus_numbers: false,
+    allow_bare_decimal_point_numbers: false,
+    allow_non_finite_numbers: false,
+    allow_extended_string_escapes: false,
+};
