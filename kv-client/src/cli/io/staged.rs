@@ -36,14 +36,15 @@ impl Staged {
         // This drops a slash at the end.
         let mut path: PathBuf = path.components().collect();
         ensure!(path.file_name().is_some(), "name a new file or directory");
-        if path.is_symlink() {
-            path = fs::canonicalize(&path).context("cannot follow the link")?;
-        }
         let replaced = match fs::metadata(&path) {
             Ok(found) => Some(found),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(error.into()),
         };
+        // The system has followed the link first, because it refuses a stranger's link in a directory such as `/tmp`.
+        if path.is_symlink() {
+            path = fs::canonicalize(&path).context("cannot follow the link")?;
+        }
         match (&replaced, kind) {
             (Some(found), Kind::Folder) => {
                 let is_empty = found.is_dir() && fs::read_dir(&path)?.next().is_none();
