@@ -64,28 +64,44 @@ async fn an_atomic_move_takes_a_value_that_was_written_meanwhile() {
 }
 
 #[tokio::test]
-async fn a_large_move_deletes_no_source_that_lacks_an_exact_copy() {
+async fn a_large_move_leaves_keys_that_changed_meanwhile_under_one_name() {
     let real = with_many_keys();
     real.table.set(1, Manner::DoFirstLate("commit"));
     let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
-    // The first commit checks the rights, after all keys were read.
     real.until_asked("commit").await;
-    set(&real, "old/01", Some(b"before its copy"), None);
-    // The next read is the first one of the verification.
-    real.table.lock().calls.remove(&(1, "read"));
-    real.table.set(1, Manner::DoFirstLate("read"));
-    real.until_asked("read").await;
-    set(&real, "old/02", Some(b"after its copy"), None);
-    set(&real, "new/03", None, None);
+    set(&real, "old/01", Some(b"newer source"), None);
+    set(&real, "new/02", Some(b"newer target"), None);
+    set(&real, "old/03", None, None);
     set(&real, "old/99", Some(b"created"), None);
 
     ended(child.wait_with_output().await.unwrap()).says(4, "67 keys moved");
-    let left = "old/01\tbefore its copy\nold/02\tafter its copy\nold/03\tv\nold/99\tcreated\n";
-    assert_eq!(listed(&real, "old/").await, left);
+    assert_eq!(listed(&real, "old/").await, "old/01\tnewer source\nold/02\tv\nold/99\tcreated\n");
+    assert!(listed(&real, "new/0").await.starts_with("new/00\tv\nnew/02\tnewer target\nnew/04\tv\n"));
+
+    // The advice is to repeat the command, and that loses no value.
+    real.run(&["mv", "--prefix", "old/", "new/"]).await.says(4, "--overwrite would lose the newer value");
+    set(&real, "old/02", None, None);
+    real.run(&["mv", "--prefix", "old/", "new/"]).await.says(0, "");
+    assert!(
+        listed(&real, "new/0").await.starts_with("new/00\tv\nnew/01\tnewer source\nnew/02\tnewer target\n")
+    );
 }
 
 #[tokio::test]
-async fn a_key_that_expires_during_a_move_is_no_failure() {
+async fn conflicts_take_no_transaction_each() {
+    let real = with_many_keys();
+    real.table.set(1, Manner::DoFirstLate("commit"));
+    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
+    real.until_asked("commit").await;
+    for number in 0..70 {
+        set(&real, &format!("old/{number:02}"), Some(b"rewritten"), None);
+    }
+    ended(child.wait_with_output().await.unwrap()).says(4, "0 keys moved; 70 keys still at the source");
+    assert_eq!(real.table.calls(1, "commit"), 6);
+}
+
+#[tokio::test]
+async fn a_key_that_is_deleted_during_a_move_does_not_come_back() {
     let real = with_many_keys();
     set(&real, "old/session", Some(b"v"), Some(1));
     real.table.set(1, Manner::DoFirstLate("commit"));
@@ -93,26 +109,42 @@ async fn a_key_that_expires_during_a_move_is_no_failure() {
     real.until_asked("commit").await;
     set(&real, "old/session", None, None);
     let done = ended(child.wait_with_output().await.unwrap());
-    assert!(done.code == Some(0) && done.text().contains("1 key expired meanwhile"), "{done:?}");
+    assert!(done.code == Some(0) && done.text().contains("1 key deleted or expired meanwhile"), "{done:?}");
     assert_eq!(real.table.keys().len(), 70);
 }
 
 #[tokio::test]
-async fn an_interrupted_move_is_continued() {
+async fn an_interrupted_move_leaves_one_name_for_each_key_and_is_continued() {
     let real = with_many_keys();
-    real.table.set(1, Manner::DoFirstLate("commit"));
-    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
-    // The commit that checks the rights is not counted.
-    real.until_asked("commit").await;
-    real.table.lock().calls.clear();
     real.table.set(1, Manner::SwallowSecond("commit"));
+    let child = real.begin(&["mv", "--prefix", "old/", "new/"]);
     real.until(|table| table.calls(1, "commit") >= 2).await;
     interrupted(child, "-INT").await.says(130, "64 committed, 0 not committed, 6 unknown");
+    assert_eq!(real.table.keys().len(), 70);
     real.table.heal();
     let done = real.run(&["mv", "--prefix", "old/", "new/", "--output", "json"]).await.json();
-    assert!(done["outcome"] == "committed" && done["unchanged"] == 64 && done["create"] == 6, "{done}");
+    assert!(done["outcome"] == "committed" && done["keys"] == 6 && done["create"] == 6, "{done}");
     let moved: Vec<_> = (0..70).map(|number| format!("new/{number:02}")).collect();
     assert_eq!(real.table.keys(), moved);
+}
+
+#[tokio::test]
+async fn the_keys_of_locks_are_left_alone() {
+    let real = Real::start_with_history();
+    set(&real, "app/lock/1f", Some(b""), Some(0x1f));
+    set(&real, "app/port", Some(b"80"), None);
+    let refused = "belongs to a lock or an election";
+    real.run(&["mv", "app/lock/1f", "other"]).await.says(2, refused);
+    real.run(&["cp", "app/lock/1f", "other"]).await.says(2, refused);
+    real.run(&["cp", "app/port", "app/lock/1f", "--overwrite"]).await.says(2, refused);
+    real.run(&["persist", "app/lock/1f"]).await.says(7, refused);
+    real.run(&["expire", "app/lock/1f", "1h"]).await.says(7, refused);
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    real.run(&["cp", "--prefix", "app/", "copy/"]).await.says(0, "");
+    let done = real.run(&["mv", "--prefix", "app/", "new/"]).await;
+    assert!(done.code == Some(0) && done.text().contains("1 key of locks left alone"), "{done:?}");
+    assert_eq!(real.table.keys(), ["app/lock/1f", "copy/port", "new/port"]);
 }
 
 #[tokio::test]
@@ -121,4 +153,5 @@ async fn the_largest_value_is_moved() {
     set(&real, "a", Some(&vec![7; VALUE_SIZE_MAX]), None);
     real.run(&["mv", "a", "b"]).await.says(0, "");
     assert_eq!(real.table.keys(), ["b"]);
+    assert_eq!(real.table.calls(1, "commit"), 1);
 }

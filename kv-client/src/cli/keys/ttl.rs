@@ -32,8 +32,8 @@ pub(crate) struct Ttl {
 /// This reads the value and puts it again, unless another write came in between; then it starts over. So it needs the
 /// right to read the key as well as to write it, and watches see a put.
 ///
-/// The key gets a lease of its own, which ends with it. Other keys of its old lease are not affected. Exits with 3 if the
-/// key does not exist.
+/// The key gets a lease of its own, which ends with it. Other keys of its old lease are not affected. The key of a lock or an
+/// election is refused. Exits with 3 if the key does not exist.
 #[derive(Debug, Args)]
 pub(crate) struct Expire {
     /// Key, 1 to 4096 bytes
@@ -49,7 +49,8 @@ pub(crate) struct Expire {
 /// This reads the value and puts it again, unless another write came in between; then it starts over. So it needs the
 /// right to read the key as well as to write it, and watches see a put.
 ///
-/// Other keys of the same lease are not affected. A key without a TTL is not written. Exits with 3 if the key does not exist.
+/// Other keys of the same lease are not affected. A key without a TTL is not written, and the key of a lock or an election
+/// is refused. Exits with 3 if the key does not exist.
 #[derive(Debug, Args)]
 pub(crate) struct Persist {
     /// Key, 1 to 4096 bytes

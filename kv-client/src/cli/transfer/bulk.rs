@@ -8,15 +8,15 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use indicatif::{HumanCount, ProgressBar, ProgressFinish, ProgressStyle};
-use kv_client::api::{KvError, Operation, Performed, TXN_SIZE_MAX, Transaction, WriteOp};
+use kv_client::api::{KvError, Operation, OperationResult, Performed, TXN_SIZE_MAX, Transaction, WriteOp};
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Token, terminal};
 use rpc_core::runtime::Instant;
 use serde::Serialize;
 
-use super::change::{self, Change};
+use super::change::{self, Change, Guard};
 use crate::cli::common::context::Context;
 use crate::cli::common::write::WriteResult;
 use crate::cli::io::output::{json, print_while_read};
@@ -58,8 +58,8 @@ pub(crate) struct AccountObject {
 struct Sent {
     /// Number of changes that `outcome` is about.
     count: usize,
-    /// `None` if all changes had conflicts.
-    outcome: Option<Outcome>,
+    outcome: Outcome,
+    /// Keys of the other changes, which were skipped.
     conflicts: Vec<Bytes>,
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn apply(
         let window = if account.committed == 0 { 1 } else { IN_FLIGHT_MAX };
         while !unsent.is_empty() && in_flight.len() < window && !account.has_failed() {
             let (part, rest) = unsent.split_at(next_part(unsent, size_max));
-            in_flight.push(send(part, &client, context));
+            in_flight.push(send(part, &client, context).map(|sent| (part.len(), sent)));
             in_flight_count += part.len();
             unsent = rest;
         }
@@ -99,11 +99,12 @@ pub(crate) async fn apply(
             sentence.push_str(&format!(" (unknown: `{}`)", context.resolve_line(token)));
         }
         context.set_unfinished(sentence);
-        let Some(sent) = in_flight.next().await else { break };
-        let count = sent.count + sent.conflicts.len();
+        let Some((count, transactions)) = in_flight.next().await else { break };
         in_flight_count -= count;
         bar.inc(count as u64);
-        account.add(sent);
+        for sent in transactions {
+            account.add(sent);
+        }
     }
     account.conflicts.sort();
     account
@@ -111,7 +112,7 @@ pub(crate) async fn apply(
 
 /// Returns the size of the next transaction among several. It has one deadline at most, since it grants one lease.
 fn next_part(unsent: &[Change], size_max: usize) -> usize {
-    let fitting = &unsent[..change::fitting(unsent, size_max)];
+    let fitting = &unsent[..change::fitting(unsent, Guard::Together, size_max)];
     let deadline = fitting.iter().find_map(Change::deadline);
     let is_alike = |change: &&Change| change.deadline().is_none() || change.deadline() == deadline;
     fitting.iter().take_while(is_alike).count().max(1)
@@ -119,7 +120,7 @@ fn next_part(unsent: &[Change], size_max: usize) -> usize {
 
 /// Returns whether [`send_together`] can make these changes.
 pub(crate) fn fits_in_one(changes: &[Change]) -> bool {
-    changes.len() == 1 || change::fitting(changes, TXN_SIZE_MAX) == changes.len()
+    changes.len() == 1 || change::fitting(changes, Guard::Together, TXN_SIZE_MAX) == changes.len()
 }
 
 /// Makes all changes or none. Returns `None` if there are none.
@@ -141,7 +142,7 @@ pub(crate) async fn send_together(changes: &[Change], context: &Context) -> Opti
             _ => return Some(Outcome::NotCommitted(Reason::Refused(KvError::Deadline.into()))),
         };
     }
-    let outcome = send_once(&changes.iter().collect::<Vec<_>>(), &granted, &client, context).await;
+    let outcome = send_once(changes, Guard::Together, &granted, &client, context).await.outcome;
     if matches!(outcome, Outcome::NotCommitted(_)) && !granted.is_empty() {
         let then = granted.into_values().map(|lease| Operation::Revoke { lease }).collect();
         let _ = client.commit(Transaction { then, ..Transaction::default() }).await;
@@ -149,75 +150,91 @@ pub(crate) async fn send_together(changes: &[Change], context: &Context) -> Opti
     Some(outcome)
 }
 
-/// Sends a transaction. A change whose condition fails is taken out, and the others are sent again.
-async fn send(part: &[Change], client: &Client, context: &Context) -> Sent {
-    let mut changes: Vec<_> = part.iter().collect();
-    let mut conflicts = Vec::new();
-    while !changes.is_empty() {
-        let outcome = send_once(&changes, &BTreeMap::new(), client, context).await;
-        let conflict = match outcome {
-            Outcome::NotCommitted(Reason::ConditionFailed { number, .. }) => {
-                let owners =
-                    changes.iter().enumerate().flat_map(|(index, it)| it.conditions().map(move |_| index));
-                // Conditions are numbered from 1. That of a `cas` has no number.
-                (1..).zip(owners).find(|(counted, _)| *counted == number.unwrap_or(1))
-            }
-            _ => None,
-        };
-        match conflict {
-            Some((_, index)) => conflicts.push(changes.remove(index).key.clone()),
-            None => return Sent { count: changes.len(), outcome: Some(outcome), conflicts },
-        }
+/// Sends changes that fit in one transaction. If a condition is false, sends them again with separate guards, which takes a
+/// few transactions however many conditions are false.
+async fn send(part: &[Change], client: &Client, context: &Context) -> Vec<Sent> {
+    let granted = BTreeMap::new();
+    let whole = send_once(part, Guard::Together, &granted, client, context).await;
+    if !matches!(whole.outcome, Outcome::NotCommitted(Reason::ConditionFailed { .. })) {
+        return vec![whole];
     }
-    Sent { count: 0, outcome: None, conflicts }
+    if let [change] = part {
+        return vec![Sent { count: 0, conflicts: vec![change.key.clone()], ..whole }];
+    }
+
+    let mut transactions = Vec::new();
+    let mut unsent = part;
+    while !unsent.is_empty() {
+        let (first, rest) = unsent.split_at(change::fitting(unsent, Guard::Separate, TXN_SIZE_MAX));
+        assert!(!first.is_empty(), "each change of a transaction fits in one of its own");
+        let sent = send_once(first, Guard::Separate, &granted, client, context).await;
+        unsent = if matches!(sent.outcome, Outcome::Committed { .. }) { rest } else { &[] };
+        transactions.push(sent);
+    }
+    transactions
 }
 
 async fn send_once(
-    changes: &[&Change],
+    changes: &[Change],
+    guard: Guard,
     granted: &BTreeMap<Instant, u64>,
     client: &Client,
     context: &Context,
-) -> Outcome {
+) -> Sent {
+    let for_all = |outcome| Sent { count: changes.len(), outcome, conflicts: Vec::new() };
     let write = match client.begin().await {
         Ok(write) => write,
-        Err(refusal) => return Outcome::NotCommitted(Reason::Refused(refusal)),
+        Err(refusal) => return for_all(Outcome::NotCommitted(Reason::Refused(refusal))),
     };
     if let [change @ Change { key, value: Some(value), if_modified: None, .. }] = changes
         && change.is_too_large_for_transaction()
     {
-        // With a condition, it is a compare-and-set, which has room for any value.
-        return context.send(write, WriteOp::Put { key: key.clone(), value: value.clone() }).await;
+        // With a condition, it is a compare-and-set or a rename, which has room for any value.
+        return for_all(context.send(write, WriteOp::Put { key: key.clone(), value: value.clone() }).await);
     }
-    let transaction = change::transaction(changes, granted, context.runtime.now());
+
+    let transaction = change::transaction(changes, guard, granted, context.runtime.now());
     let outcome = match transaction.grant_ms {
         // The new lease ends with the last of its keys.
         Some(_) => context.commit_bound(write, transaction).await,
         None => context.commit(write, transaction).await,
     };
-    WriteResult::from(outcome).outcome
+
+    let mut conflicts = Vec::new();
+    if let CommitOutcome::Committed(performed) = &outcome {
+        for (change, result) in changes.iter().zip(&performed.branch.results) {
+            if matches!(result, OperationResult::Nested(nested) if !nested.held) {
+                conflicts.push(change.key.clone());
+            }
+        }
+    }
+    Sent { count: changes.len() - conflicts.len(), outcome: WriteResult::from(outcome).outcome, conflicts }
 }
 
 impl Account {
     /// Returns the account of `count` keys that were all in one transaction, or needed none.
     pub(crate) fn of_one_transaction(count: usize, outcome: Option<Outcome>) -> Self {
-        let mut account = Self { total: if outcome.is_some() { count } else { 0 }, ..Self::default() };
-        account.add(Sent { count, outcome, conflicts: Vec::new() });
+        let mut account = Self::default();
+        if let Some(outcome) = outcome {
+            account.total = count;
+            account.add(Sent { count, outcome, conflicts: Vec::new() });
+        }
         account
     }
 
     fn add(&mut self, sent: Sent) {
         self.conflicts.extend(sent.conflicts);
         match sent.outcome {
-            None => {}
-            Some(Outcome::Committed { revision, .. }) => {
+            _ if sent.count == 0 => {}
+            Outcome::Committed { revision, .. } => {
                 self.committed += sent.count;
                 self.first_revision = Some(self.first_revision.map_or(revision, |first| first.min(revision)));
                 self.revision = self.revision.max(Some(revision));
             }
-            Some(Outcome::NotCommitted(reason)) => {
+            Outcome::NotCommitted(reason) => {
                 self.failure.get_or_insert(reason);
             }
-            Some(Outcome::Unknown(token)) => {
+            Outcome::Unknown(token) => {
                 self.unknown += sent.count;
                 self.tokens.push(token);
             }

@@ -1,6 +1,7 @@
-//! Change of one key among many, and the transaction that makes some of them.
+//! Change of one key among many, and the transactions that make some of them.
 
 use std::collections::BTreeMap;
+use std::iter;
 
 use bytes::Bytes;
 use kv_client::api::{
@@ -17,13 +18,13 @@ pub(crate) struct Change {
     pub(crate) expiry: Expiry,
     /// The change is made only if the key was last written at this revision; 0 if it must not exist.
     pub(crate) if_modified: Option<u64>,
-    /// The change is made only if this other key is unchanged too.
-    pub(crate) guard: Option<Box<Guard>>,
+    /// Old name of a key that is moved. It must be unchanged, and is deleted at the same revision.
+    pub(crate) moved_from: Option<Box<Source>>,
 }
 
 /// Key with the revision of its last write.
 #[derive(Clone, Debug)]
-pub(crate) struct Guard {
+pub(crate) struct Source {
     pub(crate) key: Bytes,
     pub(crate) modified: u64,
 }
@@ -40,17 +41,26 @@ pub(crate) enum Expiry {
     At(Instant),
 }
 
+/// Way in which a transaction checks the conditions of its changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Guard {
+    /// One false condition fails all changes.
+    Together,
+    /// Each change is a nested transaction, which is skipped if a condition is false. Fewer changes fit.
+    Separate,
+}
+
 impl Change {
     pub(crate) fn put(key: Bytes, value: Bytes, expiry: Expiry) -> Self {
-        Self { key, value: Some(value), expiry, if_modified: None, guard: None }
+        Self { key, value: Some(value), expiry, if_modified: None, moved_from: None }
     }
 
     pub(crate) fn delete(key: Bytes) -> Self {
-        Self { key, value: None, expiry: Expiry::Never, if_modified: None, guard: None }
+        Self { key, value: None, expiry: Expiry::Never, if_modified: None, moved_from: None }
     }
 
-    /// Returns whether the change needs a plain put, which cannot keep a lease. A transaction has no room for the
-    /// largest values together with their key.
+    /// Returns whether the change needs a condition or a plain put, which cannot keep a lease. Other transactions have no
+    /// room for the largest values together with their key.
     pub(crate) fn is_too_large_for_transaction(&self) -> bool {
         self.size() > TXN_SIZE_MAX
     }
@@ -61,27 +71,44 @@ impl Change {
     }
 
     /// Returns the keys that the change depends on, each with the revision that it must have.
-    pub(super) fn conditions(&self) -> impl Iterator<Item = (&Bytes, u64)> {
+    fn conditions(&self) -> impl Iterator<Item = (&Bytes, u64)> {
         let own = self.if_modified.map(|modified| (&self.key, modified));
-        own.into_iter().chain(self.guard.iter().map(|guard| (&guard.key, guard.modified)))
+        own.into_iter().chain(self.moved_from.iter().map(|source| (&source.key, source.modified)))
+    }
+
+    /// Returns the keys that the change writes, each with its new value.
+    ///
+    /// The put comes first, so that a lease has a key at all times.
+    fn writes(&self) -> impl Iterator<Item = (&Bytes, Option<&Bytes>)> {
+        let own = (&self.key, self.value.as_ref());
+        iter::once(own).chain(self.moved_from.iter().map(|source| (&source.key, None)))
     }
 
     /// Returns the bytes that the change counts in a transaction.
     fn size(&self) -> usize {
         let conditions: usize = self.conditions().map(|(key, _)| key.len()).sum();
         // A delete has both ends of a range.
-        conditions + self.key.len() + self.value.as_ref().map_or(self.key.len() + 1, Bytes::len)
+        let writes = self.writes().map(|(key, value)| key.len() + value.map_or(key.len() + 1, Bytes::len));
+        conditions + writes.sum::<usize>()
+    }
+
+    /// Returns how much of [`TXN_KEYS_MAX`] the change takes. It has no more conditions than writes.
+    fn steps(&self, guard: Guard) -> usize {
+        match guard {
+            Guard::Together => self.writes().count(),
+            Guard::Separate => 1 + self.conditions().count() + self.writes().count(),
+        }
     }
 }
 
 /// Returns how many of the first changes fit in a transaction of `size_max` bytes.
-pub(super) fn fitting(changes: &[Change], size_max: usize) -> usize {
+pub(super) fn fitting(changes: &[Change], guard: Guard, size_max: usize) -> usize {
     let mut size = 0;
-    let mut conditions = 0;
-    let fitting = changes.iter().take(TXN_KEYS_MAX).take_while(|change| {
+    let mut steps = 0;
+    let fitting = changes.iter().take_while(|change| {
         size += change.size();
-        conditions += change.conditions().count();
-        size <= size_max && conditions <= TXN_KEYS_MAX
+        steps += change.steps(guard);
+        size <= size_max && steps <= TXN_KEYS_MAX
     });
     fitting.count()
 }
@@ -89,15 +116,13 @@ pub(super) fn fitting(changes: &[Change], size_max: usize) -> usize {
 /// Returns the transaction that makes the changes. It can grant one lease itself; `granted` has those for all other
 /// deadlines.
 pub(super) fn transaction(
-    changes: &[&Change],
+    changes: &[Change],
+    guard: Guard,
     granted: &BTreeMap<Instant, u64>,
     now: Instant,
 ) -> Transaction {
     let mut transaction = Transaction::default();
     for change in changes {
-        for (key, modified) in change.conditions() {
-            transaction.when.push(Condition::equal(key.clone(), Test::Modified(modified)));
-        }
         let lease = match change.expiry {
             Expiry::Never => Attach::None,
             Expiry::Keep => Attach::Keep,
@@ -115,10 +140,23 @@ pub(super) fn transaction(
                 }
             },
         };
-        transaction.then.push(match &change.value {
-            Some(value) => Operation::put_with(change.key.clone(), value.clone(), lease),
-            None => Operation::delete(change.key.clone()),
+        let when = change.conditions().map(|(key, seen)| Condition::equal(key.clone(), Test::Modified(seen)));
+        let then = change.writes().map(|(key, value)| match value {
+            Some(value) => Operation::put_with(key.clone(), value.clone(), lease),
+            None => Operation::delete(key.clone()),
         });
+
+        match guard {
+            Guard::Together => {
+                transaction.when.extend(when);
+                transaction.then.extend(then);
+            }
+            Guard::Separate => {
+                let nested =
+                    Transaction { when: when.collect(), then: then.collect(), ..Transaction::default() };
+                transaction.then.push(Operation::Nested(nested));
+            }
+        }
     }
     transaction
 }

@@ -27,15 +27,19 @@ use crate::cli::{Exit, Format};
 ///
 /// Shows what would change, and asks. Keys that were created since are deleted. A key that changes after the preview
 /// is not overwritten. Keys that had a lease, and new keys that have one, are left alone, so that no lock comes back
-/// or is taken away.
+/// or is taken away. So are the records of flows, which would run their finished steps again, unless PREFIX begins with
+/// `flows/`.
 #[derive(Debug, Args)]
 pub(crate) struct Revert {
-    /// Keys that begin with PREFIX; "" for all keys
-    #[arg(allow_hyphen_values = true, required_unless_present = "prefix_flag")]
+    /// Keys that begin with PREFIX
+    #[arg(required_unless_present_any = ["prefix_flag", "all"])]
     prefix: Option<OsString>,
     /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix", allow_hyphen_values = true)]
+    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
     prefix_flag: Option<OsString>,
+    /// All keys
+    #[arg(long, conflicts_with_all = ["prefix", "prefix_flag"])]
+    all: bool,
     /// A revision, or a time: 14:02, '2026-03-01 14:02', 2026-03-01T13:02:00Z, '10m ago'
     #[arg(long, value_name = "TIME|REVISION")]
     to: String,
@@ -65,6 +69,7 @@ struct RevertedObject {
     delete: usize,
     unchanged: usize,
     leased: usize,
+    flows: usize,
     conflicts: usize,
     message: String,
 }
@@ -76,6 +81,9 @@ impl Revert {
 
     async fn revert(&self, context: &Context) -> Result<Exit, Exit> {
         bulk::refuse_token_file(context)?;
+        if self.prefix().is_empty() && !self.all {
+            return Err(Exit::Usage.because("the prefix is empty; to revert all keys, use --all"));
+        }
         let point = point::parse(&self.to, context.runtime.wall_ms());
         let point = point.map_err(|why| Exit::Usage.because(format_args!("--to: {why}")))?;
         if self.previewed.is_some() && matches!(point, Point::TimeMs(_)) {
@@ -141,6 +149,9 @@ impl Revert {
             if !plan.leased.is_empty() {
                 summary.push_str(&format!(", {} left alone because of a lease", number(plan.leased.len())));
             }
+            if plan.flow_count > 0 {
+                summary.push_str(&format!(", {} left alone below `flows/`", number(plan.flow_count)));
+            }
             note(summary);
         }
         Ok(())
@@ -184,6 +195,9 @@ impl Revert {
 
     /// Returns the command line that reverts the same keys to a revision.
     fn line(&self, revision: u64, context: &Context) -> String {
+        if self.all {
+            return context.line(&format!("revert --all --to {revision}"));
+        }
         let prefix = self.prefix();
         let word = match str::from_utf8(&prefix) {
             Ok(text) if !text.contains(char::is_control) => shell::quote(text).to_string(),
@@ -236,6 +250,7 @@ impl RevertedObject {
             delete: count(plan, "delete"),
             unchanged: plan.unchanged,
             leased: plan.leased.len(),
+            flows: plan.flow_count,
             conflicts: account.map_or(0, |account| account.conflicts.len()),
             message,
         }

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use kv_client::Refusal;
 use kv_client::api::{
     Consistency, Item, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, ReadRequest, Wanted, check_key,
+    is_lock_key,
 };
 use rpc_core::runtime::Instant;
 
 use super::names::Names;
 use crate::cli::common::context::Context;
 use crate::cli::transfer::bulk;
-use crate::cli::transfer::change::{Change, Expiry, Guard};
+use crate::cli::transfer::change::{Change, Expiry, Source};
 use crate::cli::transfer::formats::Budget;
 use crate::cli::transfer::lookup;
 
@@ -28,13 +29,16 @@ pub(super) enum Mode {
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) mode: Mode,
+    pub(super) may_overwrite: bool,
     pub(super) entries: Vec<Entry>,
+    /// Number of sources that are left alone, because they belong to locks.
+    pub(super) lock_count: usize,
 }
 
-/// One source, and its copy.
+/// One source, and its target.
 #[derive(Debug)]
 pub(super) struct Entry {
-    pub(super) source: Guard,
+    pub(super) source: Source,
     pub(super) target: Bytes,
     pub(super) value: Bytes,
     expiry: Expiry,
@@ -45,9 +49,11 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
     Missing,
-    /// It is a copy of its source already, as after a command that was interrupted.
+    /// It is a copy of its source already, as after a `cp` that was interrupted.
     Copy(u64),
     Other(u64),
+    /// It belongs to a lock.
+    Lock,
 }
 
 /// Reason why nothing can be done.
@@ -63,12 +69,14 @@ pub(super) enum Unplanned {
     /// Targets exist with other values.
     Occupied {
         count: usize,
-        first: Bytes,
+        /// The first of them that is newer than its source, or else the first of all.
+        example: Bytes,
+        is_newer: bool,
     },
+    /// This target, or this source and all others, belong to locks.
+    Lock(Bytes),
     /// The new name of this key is not valid.
     BadTarget(Bytes, KvError),
-    /// This key's value fits only in a plain put, which sets no lease.
-    TooLargeForLease(Bytes),
     OutOfMemory,
 }
 
@@ -85,22 +93,21 @@ impl Plan {
         may_overwrite: bool,
         context: &Context,
     ) -> Result<Self, Unplanned> {
-        let mut entries = read_sources(names, context).await?;
+        let Sources { mut entries, first_lock, lock_count } = read_sources(names, context).await?;
         if mode == Mode::Copy {
             detach_from_leases(&mut entries, context).await?;
         }
         if entries.is_empty() {
-            return Err(Unplanned::NoSource { has_longer_keys: has_longer_keys(names, context).await });
-        }
-        let is_too_large =
-            |entry: &&Entry| !entry.is_permanent() && entry.put().is_too_large_for_transaction();
-        if let Some(entry) = entries.iter().find(is_too_large) {
-            return Err(Unplanned::TooLargeForLease(entry.source.key.clone()));
+            return Err(match first_lock {
+                Some(key) => Unplanned::Lock(key),
+                None => Unplanned::NoSource { has_longer_keys: has_longer_keys(names, context).await },
+            });
         }
 
-        let found = read_targets(&entries, "comparing", context).await?;
+        let found = read_targets(&entries, context).await?;
         for (entry, found) in entries.iter_mut().zip(found) {
             entry.found = match found {
+                Found::Lock => return Err(Unplanned::Lock(entry.target.clone())),
                 // Such a target may have any TTL. If we may, we give it the right one.
                 Found::Copy(revision) if may_overwrite && matches!(entry.expiry, Expiry::At(_)) => {
                     Found::Other(revision)
@@ -108,88 +115,52 @@ impl Plan {
                 found => found,
             };
         }
-        let mut occupied = entries.iter().filter(|entry| matches!(entry.found, Found::Other(_)));
-        match occupied.next() {
-            Some(first) if !may_overwrite => {
-                Err(Unplanned::Occupied { count: 1 + occupied.count(), first: first.target.clone() })
-            }
-            _ => Ok(Self { mode, entries }),
+
+        let occupied = || entries.iter().filter(|entry| matches!(entry.found, Found::Other(_)));
+        let newer = occupied().find(|entry| entry.target_modified() > entry.source.modified);
+        match newer.or_else(|| occupied().next()) {
+            Some(example) if !may_overwrite => Err(Unplanned::Occupied {
+                count: occupied().count(),
+                example: example.target.clone(),
+                is_newer: newer.is_some(),
+            }),
+            _ => Ok(Self { mode, may_overwrite, entries, lock_count }),
         }
     }
 
-    /// Returns all changes, with the conditions that they need if they are made together.
-    pub(super) fn as_one_transaction(&self) -> Vec<Change> {
-        let mut changes = Vec::new();
-        for entry in &self.entries {
-            let copied = match entry.found {
-                Found::Copy(revision) => Some(revision),
-                Found::Missing | Found::Other(_) => None,
-            };
-            // The put comes first, so that the lease has a key at all times.
-            changes.extend(copied.is_none().then(|| entry.put()));
-            changes.extend((self.mode == Mode::Move).then(|| entry.delete(copied)));
-        }
-        changes
+    /// Returns the entries whose targets are written.
+    pub(super) fn written(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| self.mode == Mode::Move || !matches!(entry.found, Found::Copy(_)))
     }
 
-    /// Returns the puts of the copies that do not exist yet.
-    pub(super) fn copies(&self) -> Vec<Change> {
-        let mut changes = Vec::new();
-        for entry in self.entries.iter().filter(|entry| !matches!(entry.found, Found::Copy(_))) {
-            let mut put = entry.put();
-            // A key that was deleted meanwhile, or has expired, must not come back under its new name.
-            if self.mode == Mode::Move {
-                put.guard = Some(Box::new(entry.source.clone()));
-                // The verification is what protects the source, so the largest values can do without.
-                if put.is_too_large_for_transaction() {
-                    put.guard = None;
-                }
-            }
-            changes.push(put);
-        }
+    pub(super) fn changes(&self) -> Vec<Change> {
+        let change = |entry: &Entry| Change {
+            if_modified: Some(entry.target_modified()),
+            moved_from: (self.mode == Mode::Move).then(|| Box::new(entry.source.clone())),
+            ..Change::put(entry.target.clone(), entry.value.clone(), entry.expiry)
+        };
+        let mut changes: Vec<_> = self.written().map(change).collect();
         // A transaction grants only one lease, so keys that expire together should go together.
         changes.sort_by_key(Change::deadline);
         changes
     }
-
-    /// Reads the targets again, and returns the deletes of the sources that have an exact copy.
-    pub(super) async fn verified_deletes(&self, context: &Context) -> Result<Vec<Change>, Refusal> {
-        let found = read_targets(&self.entries, "verifying", context).await?;
-        let delete = |(entry, found): (&Entry, Found)| match found {
-            Found::Copy(revision) => Some(entry.delete(Some(revision))),
-            Found::Missing | Found::Other(_) => None,
-        };
-        Ok(self.entries.iter().zip(found).filter_map(delete).collect())
-    }
 }
 
 impl Entry {
-    pub(super) fn is_permanent(&self) -> bool {
-        self.expiry == Expiry::Never
-    }
-
-    fn put(&self) -> Change {
-        let seen = match self.found {
+    /// Returns the revision of the last write to the target; 0 if it does not exist.
+    fn target_modified(&self) -> u64 {
+        match self.found {
             Found::Missing => 0,
             Found::Copy(revision) | Found::Other(revision) => revision,
-        };
-        Change {
-            if_modified: Some(seen),
-            ..Change::put(self.target.clone(), self.value.clone(), self.expiry)
-        }
-    }
-
-    /// Returns the delete of the source. `copied` is the revision of its copy, unless the same transaction writes that.
-    fn delete(&self, copied: Option<u64>) -> Change {
-        Change {
-            if_modified: Some(self.source.modified),
-            guard: copied.map(|modified| Box::new(Guard { key: self.target.clone(), modified })),
-            ..Change::delete(self.source.key.clone())
+            Found::Lock => unreachable!("no plan replaces the key of a lock"),
         }
     }
 
     fn compare(&self, target: Option<&Item>) -> Found {
         let Some(target) = target else { return Found::Missing };
+        if is_lock_key(&target.key, target.lease) {
+            return Found::Lock;
+        }
         let expires_alike = match self.expiry {
             Expiry::With(lease) => target.lease == Some(lease),
             Expiry::At(_) => target.lease.is_some(),
@@ -203,17 +174,30 @@ impl Entry {
     }
 }
 
-async fn read_sources(names: &Names, context: &Context) -> Result<Vec<Entry>, Unplanned> {
+/// Keys that were found at the source.
+#[derive(Default)]
+struct Sources {
+    entries: Vec<Entry>,
+    first_lock: Option<Bytes>,
+    lock_count: usize,
+}
+
+async fn read_sources(names: &Names, context: &Context) -> Result<Sources, Unplanned> {
     let bar = bulk::progress_bar("reading", None, context);
     let sources = names.sources();
     let mut budget = Budget::of_this_process();
-    let mut entries = Vec::new();
+    let mut read = Sources::default();
     let mut next = Some(lookup::first_page(sources.clone(), Wanted::Values));
     while let Some(request) = next {
         let page = context.client.read(request.clone()).await?;
         next = request.next(&page);
         bar.inc(page.count);
         for Item { key, value, modified, lease, .. } in page.items {
+            if is_lock_key(&key, lease) {
+                read.first_lock.get_or_insert(key);
+                read.lock_count += 1;
+                continue;
+            }
             let target = names.target_of(&key);
             if sources.contains(&target) {
                 return Err(Unplanned::Overlap(target));
@@ -224,8 +208,8 @@ async fn read_sources(names: &Names, context: &Context) -> Result<Vec<Entry>, Un
                 .charge(ENTRY_MEMORY + key.len() + target.len() + value.len())
                 .or(Err(Unplanned::OutOfMemory))?;
             let expiry = lease.map_or(Expiry::Never, Expiry::With);
-            entries.push(Entry {
-                source: Guard { key, modified },
+            read.entries.push(Entry {
+                source: Source { key, modified },
                 target,
                 value,
                 expiry,
@@ -233,17 +217,13 @@ async fn read_sources(names: &Names, context: &Context) -> Result<Vec<Entry>, Un
             });
         }
     }
-    Ok(entries)
+    Ok(read)
 }
 
-async fn read_targets(
-    entries: &[Entry],
-    verb: &'static str,
-    context: &Context,
-) -> Result<Vec<Found>, Refusal> {
+async fn read_targets(entries: &[Entry], context: &Context) -> Result<Vec<Found>, Refusal> {
     let mut found = Vec::with_capacity(entries.len());
     let note = |entry: &Entry, target: Option<&Item>| found.push(entry.compare(target));
-    lookup::each(entries, |entry| &entry.target, note, verb, context).await?;
+    lookup::each(entries, |entry| &entry.target, note, "comparing", context).await?;
     Ok(found)
 }
 
@@ -291,5 +271,5 @@ async fn has_longer_keys(names: &Names, context: &Context) -> bool {
     !names.are_prefixes && context.client.read(request).await.is_ok_and(|page| page.count > 0)
 }
 
-/// Memory of an entry besides its bytes: its place in a list that doubles, its changes, and the rounding of allocations.
-const ENTRY_MEMORY: usize = 2 * size_of::<Entry>() + 4 * size_of::<Change>() + 192;
+/// Memory of an entry besides its bytes: its place in a list that doubles, its change, and the rounding of allocations.
+const ENTRY_MEMORY: usize = 2 * size_of::<Entry>() + 2 * size_of::<Change>() + 192;

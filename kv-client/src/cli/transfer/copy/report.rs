@@ -1,39 +1,30 @@
 //! What `cp` and `mv` print.
 
-use bytes::Bytes;
-use kv_client::{Outcome, Reason, Refusal};
+use kv_client::{Outcome, Reason};
 use serde::Serialize;
 
 use super::names::Names;
-use super::plan::{Found, Mode, Plan, Unplanned};
+use super::plan::{Entry, Found, Mode, Plan, Unplanned};
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
 use crate::cli::io::output::{WriteObject, note, print_json, print_line};
 use crate::cli::transfer::bulk::{self, Account, AccountObject, KeyLine, counted};
-use crate::cli::transfer::change::Change;
 use crate::cli::transfer::formats::quoted;
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
 /// Result of the writes.
 pub(super) struct Done {
-    /// Account of the last step that was begun.
     pub(super) account: Account,
-    /// Keys that were copied, or for `mv`, moved.
-    finished: usize,
     /// Keys that others have kept from being copied or moved, by writing meanwhile.
     pub(super) left: usize,
-    /// True if a source without a lease was not moved. The others may simply have expired.
-    lacks_permanent_key: bool,
-    failure: Failure,
+    writes: Writes,
 }
 
-/// How to describe writes that have failed.
-enum Failure {
-    /// As the outcome of the only transaction, if there was anything to write.
+enum Writes {
+    /// One transaction with this outcome, if there was anything to write.
     Atomic(Option<Outcome>),
-    /// As the numbers of the account, with this advice.
-    Partial(&'static str),
+    InParts,
 }
 
 #[derive(Serialize)]
@@ -47,51 +38,31 @@ struct CopiedObject {
     change: usize,
     unchanged: usize,
     conflicts: usize,
+    locks: usize,
     message: String,
 }
 
 impl Done {
     pub(super) fn atomically(plan: &Plan, outcome: Option<Outcome>) -> Self {
-        let account = Account::of_one_transaction(plan.entries.len(), outcome.clone());
-        let finished = if account.has_failed() { 0 } else { plan.entries.len() };
-        Self { account, finished, left: 0, lacks_permanent_key: false, failure: Failure::Atomic(outcome) }
+        let account = Account::of_one_transaction(plan.written().count(), outcome.clone());
+        Self { account, left: 0, writes: Writes::Atomic(outcome) }
     }
 
-    pub(super) fn copied(plan: &Plan, account: Account) -> Self {
-        let left = account.conflicts.len();
-        let failure = Failure::Partial(advice_while_copying(plan.mode));
-        Self { account, finished: plan.entries.len() - left, left, lacks_permanent_key: false, failure }
-    }
-
-    pub(super) fn moved(plan: &Plan, deletes: &[Change], account: Account) -> Self {
-        let is_moved = |key: &Bytes| {
-            deletes.binary_search_by(|delete| delete.key.cmp(key)).is_ok()
-                && account.conflicts.binary_search(key).is_err()
-        };
-        let lacks_permanent_key =
-            plan.entries.iter().any(|it| it.is_permanent() && !is_moved(&it.source.key));
-        let finished = account.committed;
-        let left = if account.has_failed() { 0 } else { plan.entries.len() - finished };
-        Self {
-            account,
-            finished,
-            left,
-            lacks_permanent_key,
-            failure: Failure::Partial(ADVICE_WHILE_DELETING),
-        }
+    pub(super) fn in_parts(account: Account) -> Self {
+        Self { left: account.conflicts.len(), account, writes: Writes::InParts }
     }
 
     /// Prints the result. An output error does not change the exit code, since the outcome is known.
     pub(super) fn tell(&self, plan: &Plan, context: &Context) -> Exit {
-        let has_conflicts = !self.account.has_failed() && (self.left > 0 || self.lacks_permanent_key);
+        let has_conflicts = !self.account.has_failed() && self.left > 0;
         let exit = if has_conflicts { Exit::ConditionFailed } else { self.account.exit() };
-        let message = match &self.failure {
+        let message = match &self.writes {
             _ if !self.account.has_failed() => self.sentence(plan),
-            Failure::Atomic(Some(Outcome::NotCommitted(Reason::ConditionFailed { .. }))) => {
+            Writes::Atomic(Some(Outcome::NotCommitted(Reason::ConditionFailed { .. }))) => {
                 format!("{NOTHING}: other clients keep writing these keys")
             }
-            Failure::Atomic(outcome) => outcome.iter().map(|it| write::sentence(it, context)).collect(),
-            Failure::Partial(advice) => self.account.failure_text(advice, context),
+            Writes::Atomic(outcome) => outcome.iter().map(|it| write::sentence(it, context)).collect(),
+            Writes::InParts => self.account.failure_text(ADVICE, context),
         };
         let _ = match context.format {
             Format::Json => {
@@ -109,43 +80,47 @@ impl Done {
     }
 
     fn sentence(&self, plan: &Plan) -> String {
-        let unchanged = if plan.mode == Mode::Copy { count(plan, "unchanged") } else { 0 };
         let verb = if plan.mode == Mode::Copy { "copied" } else { "moved" };
-        let mut sentence = format!("{} {verb}", counted(self.finished - unchanged, "key"));
-        match (self.account.revision, &self.failure) {
-            (Some(revision), Failure::Atomic(_)) => sentence.push_str(&format!(" at revision {revision}")),
-            (Some(revision), Failure::Partial(_)) => {
-                sentence.push_str(&format!(" up to revision {revision}"))
-            }
+        let mut sentence = format!("{} {verb}", counted(self.account.committed, "key"));
+        match (self.account.revision, &self.writes) {
+            (Some(revision), Writes::Atomic(_)) => sentence.push_str(&format!(" at revision {revision}")),
+            (Some(revision), Writes::InParts) => sentence.push_str(&format!(" up to revision {revision}")),
             (None, _) => {}
         }
-        if let overwritten @ 1.. = count(plan, "change") {
-            sentence.push_str(&format!(", replacing {}", counted(overwritten, "existing key")));
+        let is_written = |entry: &&Entry| self.account.conflicts.binary_search(&entry.target).is_err();
+        let replaced =
+            plan.written().filter(|entry| matches!(entry.found, Found::Other(_))).filter(is_written);
+        if let count @ 1.. = replaced.count() {
+            sentence.push_str(&format!(", replacing {}", counted(count, "existing key")));
         }
-        if unchanged > 0 {
-            sentence.push_str(&format!("; {} copied before", counted(unchanged, "key")));
+        if let count @ 1.. = plan.entries.len() - plan.written().count() {
+            sentence.push_str(&format!("; {} copied before", counted(count, "key")));
         }
+        sentence.push_str(&locks_clause(plan));
 
         let left = counted(self.left, "key");
-        let gone = counted(plan.entries.len() - self.finished, "key");
-        match plan.mode {
-            Mode::Copy if self.left > 0 => {
-                format!("{sentence}; not overwritten: {left} that changed meanwhile")
+        match (plan.mode, self.left, self.account.conflicts.len()) {
+            (_, 0, 0) => sentence,
+            (Mode::Copy, ..) => format!("{sentence}; not overwritten: {left} that changed meanwhile"),
+            (Mode::Move, 0, gone) => {
+                format!("{sentence}; {} deleted or expired meanwhile", counted(gone, "key"))
             }
-            Mode::Move if self.left > 0 => format!(
-                "{sentence}; {left} still at the source, because others changed the source or the target meanwhile. To \
-                 move the latest values, repeat the command with --overwrite"
-            ),
-            Mode::Move if self.lacks_permanent_key => {
+            (Mode::Move, ..) => {
+                // That option would put an older value over a target that was written meanwhile.
+                let how = if plan.may_overwrite { " without --overwrite" } else { "" };
                 format!(
-                    "{sentence}; others deleted {gone} meanwhile, and the target may still have the old values"
+                    "{sentence}; {left} still at the source, because others wrote the source or the target meanwhile. To \
+                     move the rest, repeat the command{how}"
                 )
             }
-            Mode::Move if self.finished < plan.entries.len() => {
-                format!("{sentence}; {gone} expired meanwhile")
-            }
-            Mode::Copy | Mode::Move => sentence,
         }
+    }
+}
+
+fn locks_clause(plan: &Plan) -> String {
+    match plan.lock_count {
+        0 => String::new(),
+        count => format!("; {} of locks left alone", counted(count, "key")),
     }
 }
 
@@ -159,6 +134,7 @@ impl CopiedObject {
             change: count(plan, "change"),
             unchanged: count(plan, "unchanged"),
             conflicts: 0,
+            locks: plan.lock_count,
             message,
         }
     }
@@ -172,7 +148,8 @@ pub(super) fn preview(plan: &Plan, context: &Context) -> Result<Exit, Exit> {
     let deletes = deleted.map(|it| KeyLine { action: "delete", key: &it.source.key, value: None });
     bulk::print_keys(puts.chain(deletes), context.format)?;
     let verb = if plan.mode == Mode::Copy { "copy" } else { "move" };
-    let message = format!("dry run, {NOTHING}: {} to {verb}", counted(plan.entries.len(), "key"));
+    let keys = counted(plan.entries.len(), "key");
+    let message = format!("dry run, {NOTHING}: {keys} to {verb}{}", locks_clause(plan));
     match context.format {
         Format::Json => print_json(&CopiedObject::new(plan, None, message))?,
         Format::Simple if context.quiet => {}
@@ -207,20 +184,26 @@ pub(super) fn unplanned(why: Unplanned, names: &Names, context: &Context) -> Exi
             );
             (Exit::Usage, "overlap", sentence)
         }
-        Unplanned::Occupied { count, first } => {
+        Unplanned::Occupied { count, example, is_newer } => {
             let others =
-                if count > 1 { format!(" (the first of {})", counted(count, "key")) } else { String::new() };
-            let sentence = format!(
-                "{}{others} exists with another value or lease; --overwrite replaces it",
-                quoted(first)
-            );
+                if count > 1 { format!(" (one of {})", counted(count, "key")) } else { String::new() };
+            let advice = if is_newer {
+                ", which is newer than its source. Delete the key that you do not need: --overwrite would lose the newer value"
+            } else {
+                "; --overwrite replaces it"
+            };
+            let sentence = format!("{}{others} exists with another value or lease{advice}", quoted(example));
             (Exit::ConditionFailed, "condition_failed", sentence)
+        }
+        Unplanned::Lock(key) => {
+            let sentence = format!(
+                "{} belongs to a lock or an election, and only its holder may change it",
+                quoted(key)
+            );
+            (Exit::Usage, "lock", sentence)
         }
         Unplanned::BadTarget(key, error) => {
             (Exit::Limit, "too_large", format!("the new name of {}: {error}", quoted(key)))
-        }
-        Unplanned::TooLargeForLease(key) => {
-            (Exit::Limit, "too_large", format!("the value of {} is too large to keep its TTL", quoted(key)))
         }
         Unplanned::OutOfMemory => {
             let sentence =
@@ -228,18 +211,7 @@ pub(super) fn unplanned(why: Unplanned, names: &Names, context: &Context) -> Exi
             (Exit::Limit, "too_large", sentence.to_owned())
         }
     };
-    not_sent(exit, code, format!("{NOTHING}: {sentence}"), context)
-}
-
-/// Reports that `mv` could not read its copies.
-pub(super) fn unverified(refusal: &Refusal, context: &Context) -> Exit {
-    let advice = advice_while_copying(Mode::Move);
-    let message =
-        format!("stopped: the copies could not be verified: {}. {advice}", context.explain(refusal));
-    not_sent(Exit::of_refusal(refusal), refusal.code(), message, context)
-}
-
-fn not_sent(exit: Exit, code: &'static str, message: String, context: &Context) -> Exit {
+    let message = format!("{NOTHING}: {sentence}");
     match context.format {
         Format::Json => print_json(&WriteObject::not_sent(code, message)).err().unwrap_or(exit),
         Format::Simple => exit.because(message),
@@ -249,7 +221,7 @@ fn not_sent(exit: Exit, code: &'static str, message: String, context: &Context) 
 fn action(found: Found) -> &'static str {
     match found {
         Found::Missing => "create",
-        Found::Other(_) => "change",
+        Found::Other(_) | Found::Lock => "change",
         Found::Copy(_) => "unchanged",
     }
 }
@@ -258,12 +230,5 @@ fn count(plan: &Plan, wanted: &str) -> usize {
     plan.entries.iter().filter(|entry| action(entry.found) == wanted).count()
 }
 
-pub(super) fn advice_while_copying(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Copy => "To copy the rest, just repeat the command",
-        Mode::Move => "This run has deleted no source. To continue, just repeat the command",
-    }
-}
-
-pub(super) const ADVICE_WHILE_DELETING: &str = "All keys are copied, and these are the deletes of the sources. To delete the rest, just repeat the command";
+pub(super) const ADVICE: &str = "To continue, repeat the command";
 pub(super) const NOTHING: &str = "nothing was changed";

@@ -21,6 +21,8 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     /// Keys that differ, and are left alone because of a lease.
     pub(super) leased: Vec<Bytes>,
+    /// Number of keys that differ, and are left alone because they are records of flows.
+    pub(super) flow_count: usize,
     pub(super) unchanged: usize,
     /// Some changes of the preview are made already.
     pub(super) is_resumed: bool,
@@ -55,6 +57,7 @@ impl Plan {
         seen: Option<u64>,
         context: &Context,
     ) -> Result<Self, PastError> {
+        let spares_flows = !prefix.starts_with(FLOWS);
         let mut past = Past::new(prefix.clone(), context);
         // The past comes first. A backup can take long to read, and the preview should be fresh after that.
         let first = past.page(point, Bytes::new()).await?;
@@ -87,17 +90,22 @@ impl Plan {
             let Some(key) = fronts.into_iter().flatten().min().cloned() else { return Ok(plan) };
             let old = old_keys.pop_front_if(|old| old.key == key);
             let new = new_keys.pop_front_if(|new| new.key == key);
-            plan.add(&key, old, new);
+            plan.add(&key, old, new, spares_flows);
             bar.inc(1);
         }
     }
 
-    fn add(&mut self, key: &[u8], old: Option<PastKey>, new: Option<Item>) {
+    fn add(&mut self, key: &[u8], old: Option<PastKey>, new: Option<Item>, spares_flows: bool) {
         if let (Some(old), Some(new)) = (&old, &new)
             && new.value.as_ref() == Some(&old.value)
             && new.lease.unwrap_or(0) == old.lease
         {
             self.unchanged += 1;
+            return;
+        }
+        // With its old record, a flow would run its finished steps again.
+        if spares_flows && key.starts_with(FLOWS) {
+            self.flow_count += 1;
             return;
         }
         // Keys and values may share the memory of their page, which must not stay for one of them.
@@ -117,7 +125,10 @@ impl Plan {
             value: old.map(|old| Bytes::copy_from_slice(&old.value)),
             expiry: Expiry::Never,
             if_modified: Some(new.map_or(0, |new| new.modified)),
-            guard: None,
+            moved_from: None,
         });
     }
 }
+
+/// Default prefix of the records of flows.
+const FLOWS: &[u8] = b"flows/";
