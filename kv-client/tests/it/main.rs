@@ -19,6 +19,7 @@ mod history_commands;
 mod import_commands;
 mod leases;
 #[cfg(feature = "cli")]
+mod list_levels;
 mod lock_commands;
 #[cfg(feature = "cli")]
 mod output_commands;

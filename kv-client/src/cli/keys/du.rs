@@ -26,7 +26,7 @@ pub(crate) struct Du {
     separator: Option<u8>,
 }
 
-fn separator(text: &str) -> anyhow::Result<u8> {
+pub(super) fn separator(text: &str) -> anyhow::Result<u8> {
     match text.as_bytes() {
         [byte] => Ok(*byte),
         _ => anyhow::bail!("must be one ASCII character"),

@@ -3,10 +3,11 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{Age, KeyRange, ReadRequest, Wanted};
+use kv_client::api::{Age, FolderEntry, Folders, KEY_SIZE_MAX, KeyRange, ReadRequest, Wanted};
 use serde::Serialize;
 
-use super::get::{Freshness, GetObject, tell_age};
+use super::du;
+use super::get::{Freshness, GetObject, PairObject, tell_age};
 use crate::cli::common::context::Context;
 use crate::cli::common::earlier::Earlier;
 use crate::cli::common::read::{self, Page, Pages};
@@ -17,16 +18,23 @@ use crate::cli::{Exit, Format};
 
 /// List keys, in the order of their bytes
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  kv-client list app/ --values\n  kv-client list config/ --depth 1")]
 pub(crate) struct List {
     #[command(flatten)]
     keys: Keys,
-    /// Stop after N keys
+    /// Show N levels below PREFIX, as `ls` shows one. Deeper keys appear once, as their folder, which ends with the separator
+    #[arg(long, value_name = "N", conflicts_with_all = ["from", "to"], value_parser = input::number(1..=DEPTH_MAX))]
+    depth: Option<u64>,
+    /// Character between the levels of a key, such as : or . [default: /]
+    #[arg(long, value_name = "CHAR", requires = "depth", value_parser = du::separator)]
+    separator: Option<u8>,
+    /// Stop after N keys and folders
     #[arg(long, value_name = "N", value_parser = input::number(0..=u64::MAX))]
     limit: Option<u64>,
     /// Print a tab and the value after each key; JSON always has the value
     #[arg(long)]
     values: bool,
-    /// Print only the number of keys
+    /// Print only the number of keys and folders
     #[arg(long, conflicts_with = "values")]
     count: bool,
     /// Consistency of the read
@@ -86,6 +94,13 @@ struct CountObject {
     count: u64,
 }
 
+#[derive(Serialize)]
+struct FolderObject<'a> {
+    #[serde(flatten)]
+    name: PairObject<'a>,
+    folder: bool,
+}
+
 impl List {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         self.list(context).await.err().unwrap_or(Exit::Done)
@@ -93,22 +108,34 @@ impl List {
 
     async fn list(&self, context: &Context) -> Result<(), Exit> {
         let limit = self.limit.unwrap_or(u64::MAX);
-        let (mut count, mut age) = (0, Age::Linearizable);
+        let mut count = 0;
+        let mut age = Age::Linearizable;
         let mut pages = Pages::new(&context.client);
         let mut next = Some(self.request(context.format));
         while let Some(mut request) = next.take().filter(|_| count < limit) {
-            request.limit = u32::try_from(limit - count).unwrap_or(u32::MAX);
+            if self.depth.is_none() {
+                request.limit = u32::try_from(limit - count).unwrap_or(u32::MAX);
+            }
             let page = pages.read(&request, self.earlier.at().is_some()).await;
-            let page = page.map_err(|refusal| {
+            let mut page = page.map_err(|refusal| {
                 let after = if count == 0 { String::new() } else { format!(" on after {count} keys") };
                 read::refused(context, &format!("cannot read{after}"), request.at, &refusal)
             })?;
-            count += page.reply.count;
             age = age.max(page.reply.age);
-            if !self.count && !print_while_read(&text(&page, context.format, Fields::of_stdout())?)? {
+
+            let mut entries: Vec<FolderEntry>;
+            if let Some(folders) = self.folders() {
+                (entries, next) = folders.group(&request, &mut page.reply);
+                entries.truncate(usize::try_from(limit - count).unwrap_or(usize::MAX));
+                count += entries.len() as u64;
+            } else {
+                next = request.next(&page.reply);
+                entries = page.reply.items.drain(..).map(|item| FolderEntry { folder: None, item }).collect();
+                count += page.reply.count;
+            }
+            if !self.count && !print_while_read(&text(&entries, &page, context.format)?)? {
                 return Ok(());
             }
-            next = request.next(&page.reply);
         }
         if context.format == Format::Simple && !context.quiet {
             tell_age(age);
@@ -123,28 +150,39 @@ impl List {
         }
     }
 
+    fn folders(&self) -> Option<Folders> {
+        let separator = self.separator.unwrap_or(b'/');
+        Some(Folders { prefix_size: self.keys.prefix().len(), separator, depth: self.depth? as usize })
+    }
+
     /// Returns the request for the first page.
     fn request(&self, format: Format) -> ReadRequest {
         let what = match (self.count, self.values || format == Format::Json) {
-            (true, _) => Wanted::Count,
+            (true, _) if self.depth.is_none() => Wanted::Count,
             (false, true) => Wanted::Values,
-            (false, false) => Wanted::Keys,
+            _ => Wanted::Keys,
         };
         let (keys, consistency) = (self.keys.clone().into(), self.consistency.into());
-        ReadRequest { keys, at: self.earlier.at(), limit: 0, what, consistency }
+        ReadRequest { keys, at: self.earlier.at(), limit: Folders::KEYS_PER_ENTRY, what, consistency }
     }
 }
 
-/// Returns the lines of a page, one for each key.
-fn text(page: &Page, format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
+/// Returns a line for each entry of a page.
+fn text(entries: &[FolderEntry], page: &Page, format: Format) -> Result<Vec<u8>, Exit> {
+    let fields = Fields::of_stdout();
     let mut text = Vec::new();
-    for item in &page.reply.items {
-        match format {
-            Format::Json => {
+    for FolderEntry { folder, item } in entries {
+        match (format, folder) {
+            (Format::Json, Some(name)) => {
+                let object = FolderObject { name: PairObject::new(name, None), folder: true };
+                text.extend_from_slice(json(&object)?.as_bytes());
+            }
+            (Format::Json, None) => {
                 let object = GetObject::new(&item.key, page, Some(item), None);
                 text.extend_from_slice(json(&object)?.as_bytes());
             }
-            Format::Simple => {
+            (Format::Simple, Some(name)) => fields.push(&mut text, name),
+            (Format::Simple, None) => {
                 fields.push(&mut text, &item.key);
                 if let Some(value) = &item.value {
                     text.push(b'\t');
@@ -156,3 +194,6 @@ fn text(page: &Page, format: Format, fields: Fields) -> Result<Vec<u8>, Exit> {
     }
     Ok(text)
 }
+
+/// No key has more separators.
+const DEPTH_MAX: u64 = KEY_SIZE_MAX as u64;
