@@ -65,11 +65,6 @@ async fn wait(context: &Context) -> Result<(), Exit> {
     loop {
         let survey = Survey::take(context, ANSWER_TIME).await;
         let Some(obstacle) = survey.obstacle() else {
-            if !survey.knows_user_files() {
-                note(format_args!(
-                    "the key files of users were not checked: nodes of earlier versions do not report them"
-                ));
-            }
             return survey.print(context);
         };
         if context.runtime.now() + WAIT_PAUSE >= deadline {

@@ -73,11 +73,6 @@ impl Survey {
         Self { nodes, old_users: files.as_deref().map(old_users) }
     }
 
-    /// Returns whether any node has reported the key files of users.
-    pub(super) fn knows_user_files(&self) -> bool {
-        self.old_users.is_some()
-    }
-
     /// Returns the addresses of the nodes that answered.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
         self.nodes.iter().filter_map(|node| node.reached_at).collect()
@@ -102,6 +97,9 @@ impl Survey {
                 }
                 Answer::Keys(_) => {}
             }
+        }
+        if self.old_users.is_none() {
+            return Some("no node reports the key files of users".to_owned());
         }
         let is_used = |node: &&Node| matches!(&node.answer, Answer::Keys(used) if used.old_count > 0);
         self.nodes

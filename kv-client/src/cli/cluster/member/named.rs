@@ -8,7 +8,6 @@ use kv_client::terminal;
 use super::TIMEOUT_DEFAULT;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
-use crate::cli::io::output::note;
 
 /// Member that an argument means.
 pub(in crate::cli) enum Named {
@@ -19,7 +18,7 @@ pub(in crate::cli) enum Named {
 }
 
 impl Named {
-    /// Finds the member that `text` means. The id of a node comes before everything else.
+    /// Finds the member that `text` means. Fails if it is also the name or number of another one.
     pub(in crate::cli) async fn find(context: &Context, text: &str) -> Result<Self, Exit> {
         let Ok(id) = text.parse::<u64>() else { return listed(context, text).await.map(Self::Listed) };
         // An id needs no roster, so most of the time is left for the change.
@@ -68,12 +67,15 @@ fn choose(context: &Context, roster: &Roster, text: &str) -> Result<RosterMember
     let matches =
         |other: &&RosterMember| other.name == text || other.number.is_some_and(|it| text.parse() == Ok(it));
     if let Some(other) = roster.members.iter().filter(matches).find(|other| other.id != member.id) {
-        note(format_args!(
-            "`{}` means {}. It is also the name or number of {}, which you can name by that id",
+        let message = format!(
+            "`{}` may mean {} or {}: write {:#x} or {:#x}",
             terminal::line(text.as_bytes()),
             with_id(member),
-            with_id(other)
-        ));
+            with_id(other),
+            member.id,
+            other.id
+        );
+        return Err(context.fail(Exit::Usage, "ambiguous_member", message));
     }
     Ok(member.clone())
 }
@@ -88,7 +90,7 @@ fn of_etcdctl<'a>(roster: &'a Roster, text: &str) -> Option<&'a RosterMember> {
     roster.members.iter().find(|member| member.id == id)
 }
 
-/// Returns a member with the id that means only this one.
+/// Describes a member by its node.
 fn with_id(member: &RosterMember) -> String {
     match member.node {
         None => format!("member {}", member.id),
