@@ -118,6 +118,11 @@ impl Versions {
 
     /// Returns the rows of a set that were set at `revision`, which is the newest, each with its tag.
     pub(in super::super) fn set_at(&self, set: &RowSet, revision: u64) -> Vec<(RowKey, u64)> {
+        // A command that removes many rows may end as many tags, each of which would look at all its changes.
+        if set.tag.is_some_and(|tag| tag != 0 && self.tags.keys(tag, &[], None).next().is_none()) {
+            return Vec::new();
+        }
+
         let mut found = Vec::new();
         // A command may call this many times, so only the keys within the bounds are searched for.
         let bounds = RowSet { tag: None, ..set.clone() };
