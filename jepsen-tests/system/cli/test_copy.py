@@ -32,7 +32,7 @@ def test_a_copy_gets_the_time_that_is_left_and_a_move_keeps_the_lease(rig: Rig) 
     rig.run(rig.kv_client, "cp", "--prefix", "a/", "b/", env=copier, says="3 keys copied at revision")
     rig.run(rig.kv_client, "mv", "a/never", "b/moved", env=copier, code=7)
     cluster.kv("import", "--prefix=a/many/", stdin=json.dumps({str(number): "" for number in range(100)}))
-    rig.run(rig.kv_client, "mv", "--prefix", "a/many/", "b/many/", env=copier, code=7, says="nothing was changed")
+    rig.run(rig.kv_client, "mv", "--prefix", "a/many/", "b/many/", env=copier, code=7, says="0 committed")
     cluster.kv("delete", "--prefix=a/many/")
     copies = keys_of(cluster, "b/")
     assert set(copies) == set(sources) and len({copy["mod_rev"] for copy in copies.values()}) == 1
@@ -58,13 +58,15 @@ def test_a_large_move_survives_an_interruption_and_a_failover(rig: Rig) -> None:
 
     move = (rig.kv_client, "mv", "--prefix", "old/", "new/")
     first = rig.start("first", *move, env=cluster.variables())
-    eventually("the first copies", lambda: count("new/") > 0)
+    eventually("the first moves", lambda: count("new/") > 0)
     first.signal(signal.SIGINT)
     first.wait(code=130)
+    assert int(cluster.kv("list", "--count").stdout) == len(values)
+    left = count("old/")
 
     second = rig.start("second", *move, env=cluster.variables())
     leader = cluster.leader()
-    eventually("the first deletes", lambda: count("old/") < len(values), seconds=300)
+    eventually("further moves", lambda: count("old/") < left - 1_000, seconds=300)
     cluster.kill(leader)
     second.wait(seconds=300)
     assert count("old/") == 0

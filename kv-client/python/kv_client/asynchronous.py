@@ -617,6 +617,9 @@ class AsyncClient:
                 raise NotCommitted(error.reason, f"not committed: {error}") from None
             if item is None or (lifetime == PERMANENT and item.get("l") is None):
                 return None
+            if item.get("l") is not None and key.endswith(b"/%x" % item["l"]):
+                why = "this key belongs to a lock or an election, and must keep the lease of its holder"
+                raise NotCommitted("denied", f"not committed: {why}")
 
             put_again = to_cas(key, Revision(item["m"]), item["v"], lifetime.attach)
             try:

@@ -71,6 +71,11 @@ class Locks(WithClient):
         self.assertIsNone(self.kv.holder("busy"))
         self.kv.lock("busy", wait=0.000_001).release()
 
+    def test_the_key_of_a_lock_keeps_its_lease(self) -> None:
+        with self.kv.lock("kept") as lock:
+            self.assertRaisesRegex(NotCommitted, "belongs to a lock", self.kv.persist, lock.key)
+            self.assertRaisesRegex(NotCommitted, "belongs to a lock", self.kv.expire, lock.key, 60)
+
     def test_the_queue_has_several_pages_and_other_keys(self) -> None:
         self.kv.txn(put={"jobs/": "", "jobs/1F": "", "jobs/0x": "", "jobs/a\n": ""})
         with mock.patch.object(candidates, "PAGE_KEYS", 2), self.kv.lock("jobs/a"), self.kv.lock("jobs", wait=0):

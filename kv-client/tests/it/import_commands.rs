@@ -83,7 +83,7 @@ async fn the_largest_value_is_imported_and_reverted() {
     real.run(&["import", folder.path().to_str().unwrap()]).await.says(0, "");
     let revision = real.table.lock().revision.to_string();
     set(&real, "large", Some(b"x"), None);
-    real.run(&["revert", "", "--to", &revision, "--yes", "-q"]).await.says(0, "");
+    real.run(&["revert", "--all", "--to", &revision, "--yes", "-q"]).await.says(0, "");
     assert_eq!(values(&real)[&b"large"[..]].len(), VALUE_SIZE_MAX);
 }
 
@@ -204,10 +204,10 @@ async fn revert_reads_a_backup_at_a_time() {
     });
     set(&real, "b", Some(b"new"), None);
     set(&real, "c", Some(b"new"), None);
-    let done = real.run(&["revert", "", "--to", "1h ago", "--yes"]).await;
+    let done = real.run(&["revert", "--all", "--to", "1h ago", "--yes"]).await;
     done.says(0, "back to revision 50 (from the backup): 1 to create, 1 to change, 1 to delete");
     assert_eq!(real.run(&["list", "--values"]).await.text(), "a\told\nc\told\n");
-    real.run(&["revert", "", "--to", "7", "--yes"]).await.says(5, "the backups begin at revision 50");
+    real.run(&["revert", "--all", "--to", "7", "--yes"]).await.says(5, "the backups begin at revision 50");
 }
 
 #[tokio::test]
@@ -413,4 +413,19 @@ async fn a_shell_reads_exported_variables_exactly() {
         real.run(&["export", "bash/", "--strip-prefix", "--format", "env"]).await,
         "belongs to the shell",
     );
+}
+
+#[tokio::test]
+async fn all_keys_are_reverted_only_by_name_and_without_the_records_of_flows() {
+    let real = Real::start_with_history();
+    let revision = set(&real, "flows/active/1", Some(b"step 1"), None);
+    set(&real, "flows/active/1", Some(b"step 2"), None);
+    set(&real, "new", Some(b"v"), None);
+    real.run(&["revert", "", "--to", &revision, "--yes"]).await.says(2, "use --all");
+    assert_eq!(real.table.keys().len(), 2);
+
+    real.run(&["revert", "--all", "--to", &revision, "--yes"]).await.says(0, "1 left alone below `flows/`");
+    assert_eq!(real.run(&["list", "--values"]).await.text(), "flows/active/1\tstep 2\n");
+    real.run(&["revert", "flows/", "--to", &revision, "--yes"]).await.says(0, "1 to change");
+    assert_eq!(real.run(&["list", "--values"]).await.text(), "flows/active/1\tstep 1\n");
 }
