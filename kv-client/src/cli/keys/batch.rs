@@ -165,7 +165,8 @@ fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> anyhow::Re
         (Some(_), Some(_)) => Err(anyhow!("give `{name}` or `{name}_b64`, not both")),
         (text, None) => Ok(text.map(Bytes::from)),
         (None, Some(base64)) => {
-            let bytes = from_base64(&base64).with_context(|| format!("`{name}_b64` is not base 64"))?;
+            // The decoder's error has a byte of the value.
+            let bytes = from_base64(&base64).map_err(|_| anyhow!("`{name}_b64` is not base 64"))?;
             Ok(Some(bytes.into()))
         }
     }
