@@ -48,21 +48,19 @@ pub(crate) struct List {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Keys {
     /// Only keys that begin with PREFIX; all keys if omitted
-    #[arg(allow_hyphen_values = true)]
     prefix: Option<OsString>,
     /// The same as the argument PREFIX, as in `delete`
     #[arg(
         long = "prefix",
         value_name = "PREFIX",
-        conflicts_with_all = ["prefix", "from", "to"],
-        allow_hyphen_values = true
+        conflicts_with_all = ["prefix", "from", "to"]
     )]
     prefix_option: Option<OsString>,
     /// Only keys from this one on
-    #[arg(long, value_name = "KEY", conflicts_with = "prefix", allow_hyphen_values = true)]
+    #[arg(long, value_name = "KEY", conflicts_with = "prefix")]
     from: Option<OsString>,
     /// Only keys before this one, without it
-    #[arg(long, value_name = "KEY", conflicts_with = "prefix", allow_hyphen_values = true)]
+    #[arg(long, value_name = "KEY", conflicts_with = "prefix")]
     to: Option<OsString>,
 }
 

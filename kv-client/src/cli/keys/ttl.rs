@@ -23,7 +23,6 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(crate) struct Ttl {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
 }
 
@@ -37,10 +36,9 @@ pub(crate) struct Ttl {
 #[derive(Debug, Args)]
 pub(crate) struct Expire {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
     /// Time from now after which the key is removed, as in 30s, 2h or 7d; a plain number means seconds
-    #[arg(value_parser = input::ttl, allow_negative_numbers = true)]
+    #[arg(value_parser = input::ttl)]
     time: Duration,
 }
 
@@ -54,7 +52,6 @@ pub(crate) struct Expire {
 #[derive(Debug, Args)]
 pub(crate) struct Persist {
     /// Key, 1 to 4096 bytes
-    #[arg(allow_hyphen_values = true)]
     key: OsString,
 }
 

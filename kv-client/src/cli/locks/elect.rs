@@ -16,10 +16,8 @@ use crate::cli::io::{input, reader};
 #[derive(Debug, Args)]
 pub(crate) struct Elect {
     /// Name of the election. Its keys are `NAME/` and the id of a lease
-    #[arg(allow_hyphen_values = true)]
     name: OsString,
     /// Value of the leader, for example its address; `-` reads it from stdin, `@FILE` from a file
-    #[arg(allow_hyphen_values = true)]
     value: OsString,
     #[command(flatten)]
     ttl: TtlFlag,

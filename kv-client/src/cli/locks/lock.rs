@@ -34,7 +34,6 @@ use crate::cli::io::{input, reader};
 #[derive(Debug, Args)]
 pub(crate) struct Lock {
     /// Name of the lock. Its keys are `NAME/` and the id of a lease
-    #[arg(allow_hyphen_values = true)]
     name: OsString,
     #[command(flatten)]
     ttl: TtlFlag,

@@ -53,10 +53,8 @@ pub(crate) struct Mv {
 #[derive(Debug, Args)]
 struct Flags {
     /// Key, or with --prefix the beginning of the keys
-    #[arg(allow_hyphen_values = true)]
     source: OsString,
     /// New key, or with --prefix the beginning that replaces SOURCE
-    #[arg(allow_hyphen_values = true)]
     target: OsString,
     /// Take all keys that begin with SOURCE
     #[arg(long, short_alias = 'r', aliases = ["recursive", "recurse"])]

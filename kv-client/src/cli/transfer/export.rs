@@ -31,10 +31,9 @@ use crate::cli::{Exit, Format};
 #[derive(Debug, Args)]
 pub(crate) struct Export {
     /// Only keys that begin with PREFIX; all keys if omitted
-    #[arg(allow_hyphen_values = true)]
     prefix: Option<OsString>,
     /// The same as PREFIX
-    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix", allow_hyphen_values = true)]
+    #[arg(long = "prefix", value_name = "PREFIX", conflicts_with = "prefix")]
     prefix_flag: Option<OsString>,
     /// File to write, or a directory if it ends with `/`. It appears only when it is complete [default: stdout]
     #[arg(short, long)]

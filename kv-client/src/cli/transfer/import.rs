@@ -43,10 +43,10 @@ pub(crate) struct Import {
     #[arg(long, value_enum)]
     format: Option<FileFormat>,
     /// Put this before each key, as in `app/`
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long)]
     prefix: Option<OsString>,
     /// Remove this from the beginning of each key first
-    #[arg(long, value_name = "PREFIX", allow_hyphen_values = true)]
+    #[arg(long, value_name = "PREFIX")]
     strip_prefix: Option<OsString>,
     /// Also delete the keys below --prefix that the input does not have. Keys with a lease stay
     #[arg(long)]

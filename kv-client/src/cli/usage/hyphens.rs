@@ -6,7 +6,7 @@ use clap::Command;
 pub(crate) fn with_negative_numbers(command: Command) -> Command {
     let command = command.mut_args(|argument| {
         let takes_values = argument.get_action().takes_values();
-        argument.allow_hyphen_values(false).allow_negative_numbers(takes_values)
+        argument.allow_negative_numbers(takes_values)
     });
     command.mut_subcommands(with_negative_numbers)
 }

@@ -42,7 +42,7 @@ pub(crate) struct Watch {
     #[command(flatten)]
     follow: Follow,
     /// Only this key, and not the others that begin with it
-    #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "from", "to"], allow_hyphen_values = true)]
+    #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "from", "to"])]
     key: Option<OsString>,
     /// Begin with a `put` for each key that exists, so that nothing is missed between a read and the watch
     #[arg(long, conflicts_with = "after")]
