@@ -11,6 +11,7 @@ KEY_SIZE_MAX = 4 << 10
 VALUE_SIZE_MAX = 2 << 20
 TXN_KEYS_MAX = 128
 TXN_SIZE_MAX = 2 << 20
+CAS_SIZE_MAX = 2 * (KEY_SIZE_MAX + VALUE_SIZE_MAX)
 SEQUENCE_WINDOW = 960
 WATCH_WAIT_MS = 750  # of a poll with retries: after a second, another node would be asked beside the first
 
@@ -120,8 +121,9 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_coun
             raise ValueError(f"the transaction names {twice!r} twice in {name}")
     body = {"i": conditions, "c": changes}
     size = _txn_size(body)
-    if size > TXN_SIZE_MAX and (increment_count or not _is_cas(body)):
-        raise ValueError(f"the transaction has {size} bytes of keys and values, more than the limit of {TXN_SIZE_MAX}")
+    size_max = CAS_SIZE_MAX if _is_cas_or_rename(body) and not increment_count else TXN_SIZE_MAX
+    if size > size_max:
+        raise ValueError(f"the transaction has {size} bytes of keys and values, more than the limit of {size_max}")
     return {"t": body}
 
 
@@ -136,12 +138,12 @@ def _txn_size(body: Any) -> int:
     return expected + sum(len(key) + len(value or b"") for key, value in body["c"])
 
 
-def _is_cas(body: Any) -> bool:
-    """Returns whether a transaction is one put with a condition on its key. Both values may have the maximum size."""
-    if len(body["i"]) != 1 or len(body["c"]) != 1:
-        return False
-    (tested, _), (key, value) = body["i"][0], body["c"][0]
-    return tested == key and value is not None
+def _is_cas_or_rename(body: Any) -> bool:
+    """Returns whether a transaction is one put and at most one delete, with conditions only on these keys."""
+    changes = dict(body["c"])
+    put_count = sum(value is not None for value in changes.values())
+    is_guarded = bool(body["i"]) and all(key in changes for key, _ in body["i"])
+    return is_guarded and put_count == 1 and len(changes) <= 2
 
 
 def has_guard(when: Conditions) -> bool:
