@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import string
 from collections.abc import Iterator
 from typing import Callable, TypeVar
 
@@ -13,7 +12,7 @@ T = TypeVar("T")
 
 def read_variable(name: str, parse: Callable[[str], T]) -> T | None:
     """Returns the parsed value; `None` if the variable is empty or not set. Errors name the variable."""
-    text = os.environ.get(name, "").strip(string.whitespace + "\ufeff")
+    text = os.environ.get(name, "").strip()
     if not text:
         return None
     if text[0] in "\"'":

@@ -41,7 +41,8 @@ class _Reader:
                 raise ValueError(f"`{key}` is set twice")
             value = self._list() if self._take(r"\[") else self._string()
             if value is None or self._take(r"[ \t]*(?:#[^\n]*)?(?:\n|\Z)") is None:
-                raise ValueError(f"`{key}` must be a string in quotes on one line, or a list of such strings")
+                # Not the key: the line may be a secret in base 64, which ends with `=`.
+                raise ValueError("a value must be a string in quotes on one line, or a list of such strings")
             pairs[key] = value
             self._take(BLANK)
         return pairs
@@ -78,4 +79,4 @@ def _unescaped(escape: re.Match[str]) -> str:
         return ESCAPED[code]
     if len(code) > 1 and int(code[1:], 16) <= 0x10FFFF:
         return chr(int(code[1:], 16))
-    raise ValueError(f"TOML has no escape \\{code}: write a path with backslashes in single quotes")
+    raise ValueError("TOML has no such escape: write a path with backslashes in single quotes")

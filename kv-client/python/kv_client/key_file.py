@@ -6,11 +6,14 @@ Section 7 of docs/internals/client-protocol.md describes them.
 from __future__ import annotations
 
 import os
+import re
 import string
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Union
+
+from . import text_file
 
 TITLE = "rpc-core shared key 1"
 USER_TITLE = "kv user key 1"
@@ -75,17 +78,20 @@ def read_key(path: str | os.PathLike[str]) -> Key:
 
 def read_keys(path: str | os.PathLike[str]) -> Keys:
     """Raises OSError for a file that cannot be read, ValueError for one that others can use or that holds no key."""
-    # Editors on Windows put a byte-order mark before the text.
-    with open(os.fspath(path), encoding="utf-8-sig", errors="replace") as file:
+    # An OSError would repeat the name.
+    words = os.fsdecode(os.path.basename(path)).split()
+    if any(re.fullmatch("[0-9a-fA-F]{64}", word) for word in words) and not os.path.exists(path):
+        raise ValueError("a key was given in place of a key file: name the file instead")
+    with open(os.fspath(path), "rb") as file:
         status = os.fstat(file.fileno())
         # systemd and Kubernetes hand secrets out as files of root that a group may read.
         group = 0o040 if status.st_uid == 0 else 0
         if os.name == "posix" and status.st_mode & 0o077 & ~group:
             mode = f"{status.st_mode & 0o777:03o}"
             raise ValueError(f"key file {path} can be read by other users (mode {mode}): chmod 600 {path}")
-        text = file.read(4096)
+        content = file.read(4096)
     try:
-        return _parse(text)
+        return _parse(text_file.decode(content))
     except ValueError as error:
         raise ValueError(f"key file {path} holds no key: {error}") from None
 

@@ -31,13 +31,13 @@ class Endpoint:
         self.text = text
         host, _, port = text.rpartition(":")
         if not port.isascii() or not port.isdigit() or not 0 < int(port) < 65_536:
-            raise ValueError(f"endpoint must be host:port with a port from 1 to 65535, not {text!r}")
+            raise ValueError("endpoint must be host:port with a port from 1 to 65535")
         if host.startswith("[") and host.endswith("]"):
             host = host[1:-1]
-        elif ":" in host and "/" not in host:
-            raise ValueError(f"endpoint must have its IPv6 address in brackets, as in [::1]:7301, not {text!r}")
-        if not host or any(character.isspace() or character == "/" for character in host):
-            raise ValueError(f"endpoint must be host:port, not {text!r}")
+        elif ":" in host and "/" not in host and "@" not in host:
+            raise ValueError("endpoint must have its IPv6 address in brackets, as in [::1]:7301")
+        if not host or any(character.isspace() or character in "/@" for character in host):
+            raise ValueError("endpoint must be host:port, not a URL or a list")
         self.host, self.port = host, int(port)
         self.lookup: Optional[asyncio.Task[None]] = None
         self.looked_up = float("-inf")
@@ -71,7 +71,7 @@ def to_endpoints(endpoints: Union[str, Iterable[str]]) -> list[Endpoint]:
     texts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
     for text in texts:
         if not isinstance(text, str):
-            raise TypeError(f"endpoints must be texts like 127.0.0.1:7301, not {text!r}")
+            raise TypeError(f"endpoints must be texts like 127.0.0.1:7301, not {type(text).__name__}")
     found = [Endpoint(text.strip()) for text in texts if text.strip()]
     if not found:
         raise ValueError("endpoints is empty; it must name at least one node, like 127.0.0.1:7301")

@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import flat_toml
+from . import flat_toml, text_file
 from .environment import read_variable
 from .nodes import Endpoint, to_endpoints
 from .timeouts import parse_timeout
@@ -70,9 +70,7 @@ def read(path: Path) -> SettingsFile:
     try:
         if len(content) > SIZE_MAX:
             raise ValueError(f"it has more than {SIZE_MAX} bytes")
-        return _settings(path, flat_toml.parse(content.decode("utf-8-sig")))
-    except UnicodeDecodeError:
-        raise ValueError(f"settings file {path}: it is not UTF-8") from None
+        return _settings(path, flat_toml.parse(text_file.decode(content)))
     except ValueError as error:
         raise ValueError(f"settings file {path}: {error}") from None
 

@@ -26,5 +26,5 @@ def parse_timeout(text: str) -> float:
         return to_timeout(float(written))
     parts = re.fullmatch(PARTS, written)
     if not parts or not written:
-        raise ValueError(f"timeout must be a number and ms, s, m, h or d, as in 500ms or 1m30s, not {text!r}")
+        raise ValueError("timeout must be a number and ms, s, m, h or d, as in 500ms or 1m30s")
     return to_timeout(sum(float(number or 0) * seconds for number, seconds in zip(parts.groups(), UNITS.values())))

@@ -38,11 +38,11 @@ class Token(NamedTuple):
             raise TypeError(f"token must be str, not {type(text).__name__}")
         digits = text[len(PREFIX) :]
         if not text.startswith(PREFIX) or len(digits) != LENGTH:
-            raise ValueError(f"token must be `{PREFIX}` and {LENGTH} characters, not {text!r}")
+            raise ValueError(f"token must be `{PREFIX}` and {LENGTH} characters")
         number = 0
         for digit in digits:
             if digit not in ALPHABET:
-                raise ValueError(f"token holds no {digit!r}: {text!r}")
+                raise ValueError(f"token holds no {digit!r}")
             number = number << 5 | ALPHABET.index(digit)
         data = (number >> 3).to_bytes(44, "big")
         fields, at = [], 0
@@ -51,5 +51,5 @@ class Token(NamedTuple):
             at += size
         token = cls(*fields)
         if str(token) != text:
-            raise ValueError(f"token has a wrong character, its checksum does not match: {text!r}")
+            raise ValueError("token has a wrong character, its checksum does not match")
         return token

@@ -341,7 +341,7 @@ class Misuse(unittest.TestCase):
             (lambda: kv_client.Client("::1:7301"), ValueError, r"as in \[::1\]:7301"),
             (lambda: kv_client.Client("http://127.0.0.1:7380"), ValueError, "must be host:port, not"),
             (lambda: kv_client.Client(7301), TypeError, "endpoints must be str or a list of them, not int"),
-            (lambda: kv_client.Client([7301]), TypeError, "endpoints must be texts like 127.0.0.1:7301, not 7301"),
+            (lambda: kv_client.Client([7301]), TypeError, "endpoints must be texts like 127.0.0.1:7301, not int"),
         ]
         for call, kind, said in table:
             with self.subTest(said), self.assertRaisesRegex(kind, said):

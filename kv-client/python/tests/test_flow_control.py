@@ -273,7 +273,7 @@ class Types(unittest.TestCase):
             async with serve(client, {"bill/1": bill}):
                 outcome = await client.run("bill/1", "one")
         self.assertIn("step plain: the function gets its result as a dict; pass returns=Invoice", logs.output[0])
-        self.assertIn("must be a dict with the fields of Invoice, not 7", outcome.reason)
+        self.assertIn("must be a dict with the fields of Invoice, not this int", outcome.reason)
 
 
 class Operations(unittest.TestCase):

@@ -128,12 +128,12 @@ class Values(unittest.TestCase):
 
     def test_a_mistake_names_its_place(self) -> None:
         table: list[tuple[Any, str]] = [
-            (None, "the value must be a dict with the fields of Order, not None"),
+            (None, "the value must be a dict with the fields of Order, not this NoneType"),
             ({"lines": []}, "the value lacks the field `due` of Order"),
-            ({"lines": [{"price": "1,10"}]}, "the value.lines[0].price: '1,10' is not a decimal number"),
-            ({"lines": [{"price": True}]}, "the value.lines[0].price must be Decimal, not True"),
-            ({"lines": [{"price": 1, "size": "m"}]}, "the value.lines[0].size must be a value of Size, not 'm'"),
-            ({"lines": [], "due": NOON, "place": [1]}, "the value.place must be a list of 2 items, not [1]"),
+            ({"lines": [{"price": "1,10"}]}, "the value.lines[0].price is not a valid Decimal"),
+            ({"lines": [{"price": True}]}, "the value.lines[0].price must be Decimal, not this bool"),
+            ({"lines": [{"price": 1, "size": "m"}]}, "the value.lines[0].size must be a value of Size, not this str"),
+            ({"lines": [], "due": NOON, "place": [1]}, "the value.place must be a list of 2 items, not this list"),
         ]
         for given, said in table:
             with self.subTest(said), self.assertRaises(ValueError) as raised:

@@ -147,7 +147,7 @@ class Functions(unittest.TestCase):
             "impatient": (impatient, "a", "the function no longer waits for it"),
             "slow": (lambda flow, _: flow.step("a", never, patience=0.01), "a", "the last attempt did not end"),
             "no_undo": (no_undo, "a", "it cannot be undone: no refunds"),
-            "no_await": (lambda flow, _: flow.step("a", lambda once: 7), "a", "returned 7, which cannot be awaited"),
+            "no_await": (lambda flow, _: flow.step("a", lambda once: 7), "a", "returned int, which cannot be awaited"),
             "bug": (lambda flow, input: flow.step(input["name"], nothing), None, "the function raised TypeError"),
             "result": (lambda flow, _: flow.step("a", lambda once: nothing(returns={1})), "a", "cannot be saved"),
             "name": (lambda flow, _: flow.step("a/b", nothing), "a/b", "has the character '/'"),

@@ -103,13 +103,13 @@ class Files(unittest.TestCase):
     def test_a_mistake_names_the_file_and_the_setting(self) -> None:
         table = [
             ('endpoint = "127.0.0.1:1"', "`endpoint` is not a setting, which are endpoints, key_file"),
-            ("\ntimeout = 5", "line 2: `timeout` must be a string in quotes"),
+            ("\ntimeout = 5", "line 2: a value must be a string in quotes"),
             ('timeout = "5 minutes"', "`timeout`: timeout must be a number and ms"),
             ('timeout = "0s"', "`timeout`: timeout must be more than 0"),
             ("endpoints = []", "`endpoints`: endpoints is empty"),
-            ('endpoints = ["a:1" "b:1"]', "line 1: `endpoints` must be a string in quotes"),
+            ('endpoints = ["a:1" "b:1"]', "line 1: a value must be a string in quotes"),
             ('key_file = ["a"]', "`key_file`: it must be a string"),
-            (r'key_file = "C:\keys"', "line 1: TOML has no escape"),
+            (r'key_file = "C:\keys"', "line 1: TOML has no such escape"),
             ('output = "xml"', '`output`: it must be "simple" or "json"'),
             ("[client]", 'line 1: a setting is written as key = "value"'),
             ('timeout = "1s"\ntimeout = "2s"', "line 2: `timeout` is set twice"),
@@ -125,8 +125,27 @@ class Files(unittest.TestCase):
         self.assertRaisesRegex(FileNotFoundError, "KV_CLIENT_CONFIG.*missing.toml", Client)
 
     def test_a_file_may_come_from_an_editor_on_windows(self) -> None:
-        self.write("etc/client.toml", '\ufeff# nodes\r\nendpoints = [\r\n  "127.0.0.1:1",\r\n]\r\n')
-        self.assertEqual(self.chosen()[0], "127.0.0.1:1")
+        for codec in "utf-8", "utf-16-le", "utf-16-be":
+            text = '\ufeff# nodes\r\nendpoints = [\r\n  "127.0.0.1:1",\r\n]\r\nkey_file = "key"\r\n'
+            self.write("etc/client.toml", "").write_bytes(text.encode(codec))
+            self.write("etc/key", "").write_bytes(f"\ufeffrpc-core shared key 1\r\n{'7' * 64}\r\n".encode(codec))
+            self.assertEqual(self.chosen()[:2], ("127.0.0.1:1", "7"), codec)
+
+    def test_no_error_repeats_a_secret(self) -> None:
+        secret = "7a" * 32
+        files = [f"{secret}==", f"password = {secret}", f'timeout = "{secret}"', f'endpoints = "me:{secret}@a:1"']
+        variables = [
+            {"KV_ENDPOINTS": f"https://me:{secret}@a:1"},
+            {"KV_ENDPOINTS": f"{secret}@a:1"},
+            {"KV_TIMEOUT": secret},
+            {"KV_KEY_FILE": f"rpc-core shared key 1\n{secret}"},
+        ]
+        for text, environment in [(text, {}) for text in files] + [("", it) for it in variables]:
+            self.write("etc/client.toml", text)
+            with self.subTest(text or environment), mock.patch.dict(os.environ, environment):
+                with self.assertRaises(ValueError) as raised:
+                    Client()
+                self.assertNotIn(secret, repr(raised.exception))
 
 
 class Texts(unittest.TestCase):

@@ -116,8 +116,8 @@ def _plain(kind: type, data: Any, place: str) -> Any:
     _expect(is_number or (kind in FROM_TEXT and isinstance(data, str)), place, kind.__name__, data)
     try:
         return FROM_TEXT[kind](str(data))
-    except ValueError as error:
-        raise ValueError(f"{place}: {error}") from None
+    except ValueError:  # It quotes the text.
+        raise ValueError(f"{place} is not a valid {kind.__name__}") from None
 
 
 def _sequence(kind: Shape, arguments: tuple[Shape, ...], data: Any, place: str) -> Any:
@@ -205,4 +205,4 @@ def _field_names(kind: Shape) -> set[str]:
 
 def _expect(holds: bool, place: str, expected: str, data: Any) -> None:
     if not holds:
-        raise ValueError(f"{place} must be {expected}, not {repr(data)[:60]}")
+        raise ValueError(f"{place} must be {expected}, not this {type(data).__name__}")

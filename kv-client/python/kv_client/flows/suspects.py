@@ -35,7 +35,7 @@ class Suspects:
         async def run() -> Any:
             result = function()
             if not inspect.isawaitable(result):
-                raise NeedsOperator(f"the call returned {result!r}, which cannot be awaited: use `async def`")
+                raise NeedsOperator(f"the call returned {type(result).__name__}, which cannot be awaited: use `async def`")
             return await result
 
         return await self._guarded(id, run())

@@ -36,14 +36,17 @@ def tagged(value: object) -> Tagged | None:
 
 def untagged(tag: int, value: Any) -> Any:
     """Returns the value for a tag. Other tags are skipped. Raises ValueError."""
-    return PARSERS[tag](value) if tag in PARSERS and isinstance(value, str) else value
+    try:
+        return PARSERS[tag](value) if tag in PARSERS and isinstance(value, str) else value
+    except ValueError:  # It quotes the text.
+        raise ValueError(f"a text is not valid for its tag {tag}") from None
 
 
 def to_decimal(text: str) -> Decimal:
     try:
         return Decimal(text)
     except InvalidOperation:
-        raise ValueError(f"{text[:40]!r} is not a decimal number") from None
+        raise ValueError("a text is not a decimal number") from None
 
 
 def to_datetime(text: str) -> datetime:

@@ -62,7 +62,7 @@ def _head(major: int, number: int) -> bytes:
     for code, size in ((24, 1), (25, 2), (26, 4), (27, 8)):
         if number < 1 << 8 * size:
             return bytes((major << 5 | code,)) + number.to_bytes(size, "big")
-    raise ValueError(f"{number} is above 64 bits")
+    raise ValueError("a number is above 64 bits")
 
 
 def _write(value: Any, other: Optional[Callable[[Any], Any]], out: list[bytes]) -> None:
@@ -99,7 +99,7 @@ def _write(value: Any, other: Optional[Callable[[Any], Any]], out: list[bytes]) 
     elif other:
         _write(other(value), other, out)
     else:
-        raise TypeError(f"{value!r} does not travel")
+        raise TypeError(f"a {type(value).__name__} cannot be encoded")
 
 
 def _float(value: float) -> bytes:
