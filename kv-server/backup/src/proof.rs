@@ -1,6 +1,6 @@
 //! Finds a chain that can be restored: it is read in full, and damaged pieces are avoided if that is possible.
 
-use chrono::{DateTime, SecondsFormat};
+use jiff::Timestamp;
 
 use crate::archive::Archive;
 use crate::chains::artifact::Artifact;
@@ -262,6 +262,6 @@ pub(crate) fn cause(catalogue: &Catalogue, shortfall: &Shortfall, until: Until) 
 }
 
 fn time(time_ms: u64) -> String {
-    let time = i64::try_from(time_ms).ok().and_then(DateTime::from_timestamp_millis).unwrap_or_default();
-    time.to_rfc3339_opts(SecondsFormat::Millis, true)
+    let time = i64::try_from(time_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    format!("{:.3}", time.unwrap_or(Timestamp::MAX))
 }

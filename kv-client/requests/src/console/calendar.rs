@@ -1,26 +1,28 @@
 //! Points in time as text, and days of the calendar. All are in UTC.
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
+
 /// Returns a time as RFC 3339 in UTC, from milliseconds since the Unix epoch.
 pub fn rfc3339(epoch_ms: u64) -> String {
-    let (year, month, day) = date(epoch_ms / DAY_MS);
-    let ms = epoch_ms % DAY_MS;
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1_000)
+    format!("{:.3}", timestamp(epoch_ms))
+}
+
+/// Parses a time with an offset. Returns milliseconds since the Unix epoch.
+pub fn parse_rfc3339(text: &str) -> Option<u64> {
+    text.parse::<Timestamp>().ok()?.as_millisecond().try_into().ok()
 }
 
 /// Returns year, month and day in the Gregorian calendar, from days since 1970-01-01.
-///
-/// This is `civil_from_days` of Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms". Its years
-/// begin in March, so that a leap day is the last day of its year.
 pub fn date(epoch_days: u64) -> (u64, u64, u64) {
-    let days = epoch_days + 719_468; // since 0000-03-01
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153; // from March
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (400 * era + year_of_era + u64::from(month <= 2), month, day)
+    let date = Offset::UTC.to_datetime(timestamp(epoch_days.saturating_mul(DAY_MS)));
+    (date.year() as u64, date.month() as u64, date.day() as u64)
+}
+
+/// Converts milliseconds since the Unix epoch. The calendar ends in the year 9999, and later times become its end.
+pub(super) fn timestamp(epoch_ms: u64) -> Timestamp {
+    let time = i64::try_from(epoch_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    time.unwrap_or(Timestamp::MAX)
 }
 
 /// Length of a day in milliseconds.
@@ -43,7 +45,9 @@ mod tests {
         ];
         for (epoch_ms, text) in table {
             assert_eq!(rfc3339(epoch_ms), text);
+            assert_eq!(parse_rfc3339(text), Some(epoch_ms));
         }
+        assert_eq!(date(951_782_400_000 / DAY_MS), (2000, 2, 29));
         assert!(rfc3339(u64::MAX).ends_with('Z'));
     }
 }

@@ -1,8 +1,12 @@
 //! Points in the past as people type them: a revision or a time.
 
-use chrono::{DateTime, Local, LocalResult, NaiveDate, NaiveDateTime, NaiveTime, TimeZone};
+use std::env;
 
-use super::period;
+use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::TimeZone;
+
+use super::{calendar, period};
 use crate::api::Point;
 
 /// Parses a revision (`1234`), a time with its zone (`2026-03-01T14:02:00Z`), a local time (`2026-03-01 14:02`,
@@ -11,50 +15,46 @@ use crate::api::Point;
 /// # Errors
 /// Returns a sentence that says what is wrong.
 pub fn parse(text: &str, now_ms: u64) -> Result<Point, String> {
-    parse_in(text.trim(), now_ms, &Local)
+    // A machine without zone data, such as our image, is on UTC. But UTC must not stand in for another zone in `TZ`.
+    let may_be_utc = env::var_os("TZ").is_none_or(|name| name == "UTC" || name == "Etc/UTC");
+    let zone = TimeZone::try_system().ok().or_else(|| may_be_utc.then_some(TimeZone::UTC));
+    parse_in(text.trim(), now_ms, zone.as_ref())
 }
 
-fn parse_in<Zone: TimeZone>(text: &str, now_ms: u64, zone: &Zone) -> Result<Point, String> {
+fn parse_in(text: &str, now_ms: u64, zone: Option<&TimeZone>) -> Result<Point, String> {
     if let Ok(revision) = text.parse() {
         return Ok(Point::Revision(revision));
     }
-    if let Some(seconds) = text.strip_suffix("ago").and_then(|period| period::parse(period.trim())) {
+    if let Some(seconds) = text.strip_suffix("ago").and_then(period::parse) {
         return Ok(Point::TimeMs(now_ms.saturating_sub(seconds.saturating_mul(1_000))));
     }
-    let time_ms = match with_zone(text) {
-        Some(time_ms) => time_ms,
-        None => {
-            let now = zone.timestamp_millis_opt(now_ms as i64).single().ok_or(EXPECTED)?;
-            match zone.from_local_datetime(&without_zone(text, now.date_naive()).ok_or(EXPECTED)?) {
-                LocalResult::Single(time) => time.timestamp_millis(),
-                LocalResult::Ambiguous(..) | LocalResult::None => {
-                    return Err("the clocks changed at that time; add its offset, as in +01:00".to_owned());
-                }
-            }
+    // `date` and `git log` print a space before the zone.
+    let time = match text.replace(" UTC", "Z").replace(" +", "+").replace(" -", "-").parse::<Timestamp>() {
+        Ok(time) => time,
+        Err(_) => {
+            let zone =
+                zone.ok_or("this machine has no data for the zone in TZ; add an offset, as in +01:00")?;
+            let today = zone.to_datetime(calendar::timestamp(now_ms)).date();
+            let local = without_zone(text, today).ok_or(EXPECTED)?;
+            let time = zone.to_ambiguous_timestamp(local).unambiguous();
+            time.map_err(|_| "the clocks changed at that time; add its offset, as in +01:00")?
         }
     };
-    match u64::try_from(time_ms) {
+    match u64::try_from(time.as_millisecond()) {
         Ok(time_ms) if time_ms <= now_ms => Ok(Point::TimeMs(time_ms)),
-        Ok(time_ms) => Err(format!("{} is in the future", super::calendar::rfc3339(time_ms))),
+        Ok(time_ms) => Err(format!("{} is in the future", calendar::rfc3339(time_ms))),
         Err(_) => Err("that time is before 1970".to_owned()),
     }
 }
 
-fn with_zone(text: &str) -> Option<i64> {
-    let text = text.replacen(' ', "T", 1).replace(" UTC", "Z");
-    let formats = ["%Y-%m-%dT%H:%M:%S%.f%#z", "%Y-%m-%dT%H:%M%#z"];
-    let time = formats.iter().find_map(|format| DateTime::parse_from_str(&text, format).ok())?;
-    Some(time.timestamp_millis())
-}
-
-fn without_zone(text: &str, today: NaiveDate) -> Option<NaiveDateTime> {
+/// Parses with fixed formats, because `FromStr` of these types would accept an offset and ignore it.
+fn without_zone(text: &str, today: Date) -> Option<DateTime> {
     let (date, time) = match text.split_once(['T', ' ']) {
-        Some((date, time)) => (date.parse().ok()?, time),
+        Some((date, time)) => (Date::strptime("%F", date).ok()?, time),
         None => (today, text),
     };
-    let time =
-        ["%H:%M:%S%.f", "%H:%M"].iter().find_map(|format| NaiveTime::parse_from_str(time, format).ok())?;
-    Some(date.and_time(time))
+    let time = ["%H:%M:%S%.f", "%H:%M"].iter().find_map(|format| Time::strptime(format, time).ok())?;
+    Some(date.to_datetime(time))
 }
 
 const EXPECTED: &str =
@@ -62,15 +62,13 @@ const EXPECTED: &str =
 
 #[cfg(test)]
 mod tests {
-    use chrono::FixedOffset;
-
     use super::*;
 
     /// 2026-03-01T15:00:00Z.
     const NOW_MS: u64 = 1_772_377_200_000;
 
     fn in_berlin(text: &str) -> Result<Point, String> {
-        parse_in(text, NOW_MS, &FixedOffset::east_opt(3_600).unwrap())
+        parse_in(text, NOW_MS, Some(&TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap()))
     }
 
     #[test]
@@ -84,6 +82,7 @@ mod tests {
             "2026-03-01T13:02Z",
             "2026-03-01 13:02:00 UTC",
             "2026-03-01T08:02:00-05:00",
+            "2026-03-01 14:02:00 +0100",
             "118m ago",
         ] {
             assert_eq!(in_berlin(text), Ok(Point::TimeMs(NOW_MS - 118 * 60_000)), "{text}");
@@ -93,9 +92,18 @@ mod tests {
 
     #[test]
     fn other_texts_are_refused() {
-        for text in ["", "-1", "yesterday", "25:00", "2026-03-01", "2026-02-30 10:00", "ago"] {
+        for text in ["", "-1", "yesterday", "25:00", "14:02+05:00", "2026-03-01", "2026-02-30 10:00", "ago"] {
             assert_eq!(in_berlin(text), Err(EXPECTED.to_owned()), "{text}");
         }
         assert_eq!(in_berlin("16:01"), Err("2026-03-01T15:01:00.000Z is in the future".to_owned()));
+    }
+
+    #[test]
+    fn a_local_time_is_not_guessed() {
+        for text in ["2025-03-30 02:30", "2025-10-26 02:30"] {
+            assert!(in_berlin(text).unwrap_err().starts_with("the clocks changed"), "{text}");
+        }
+        assert!(parse_in("14:02", NOW_MS, None).unwrap_err().contains("no data for the zone"));
+        assert_eq!(parse_in("2026-03-01T15:00Z", NOW_MS, None), Ok(Point::TimeMs(NOW_MS)));
     }
 }

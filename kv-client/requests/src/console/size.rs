@@ -1,29 +1,17 @@
 //! Sizes as people write them.
 
+use parse_size::{Config, UnitSystem};
+
 /// Parses a size in bytes: a number, with or without a unit that is a power of 1000 (`500MB`) or 1024
-/// (`1.5GiB`, `512Mi`, `512M`). A fraction needs a unit, and is rounded down to whole bytes.
+/// (`1.5GiB`, `512Mi`, `512M`). A fraction needs a unit, and is rounded to whole bytes.
 pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
-    let (number, unit) =
-        text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
-    let factor: u128 = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => return number.parse().ok(),
-        "kb" => 1_000,
-        "mb" => 1_000_000,
-        "gb" => 1_000_000_000,
-        "tb" => 1_000_000_000_000,
-        "k" | "ki" | "kib" => 1 << 10,
-        "m" | "mi" | "mib" => 1 << 20,
-        "g" | "gi" | "gib" => 1 << 30,
-        "t" | "ti" | "tib" => 1 << 40,
-        _ => return None,
-    };
-
-    // In integers, because a float would make 4.1MB one byte too small.
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-    let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    (digits.checked_mul(factor)? / divisor).try_into().ok()
+    if text.contains('.') && !text.contains(|it: char| "kmgtKMGT".contains(it)) {
+        return None;
+    }
+    // A letter alone is a power of 1024, as for Docker and systemd.
+    let system = if text.ends_with(['b', 'B']) { UnitSystem::Decimal } else { UnitSystem::Binary };
+    Config::new().with_unit_system(system).parse_size(text).ok()
 }
 
 /// Returns a size for people, in a form that [`parse`] reads.

@@ -10,9 +10,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chrono::DateTime;
 use kv_client::api::{Condition, Consistency, Item, Operation, Test, Transaction};
-use kv_client::calendar::rfc3339;
+use kv_client::calendar::{parse_rfc3339, rfc3339};
 use kv_client::{Reason, WriteError, terminal};
 
 use crate::cli::Exit;
@@ -131,7 +130,7 @@ fn is_due(last: &Item, now_ms: u64, period: Duration, name: &Name, context: &Con
 /// Returns the time in a value of the key, in milliseconds since the Unix epoch.
 fn started_ms(value: &[u8]) -> Option<u64> {
     let time = str::from_utf8(value).ok()?.split(' ').next()?;
-    DateTime::parse_from_rfc3339(time).ok()?.timestamp_millis().try_into().ok()
+    parse_rfc3339(time)
 }
 
 fn place(started_ms: u64, now_ms: u64, period: Duration) -> LastRun {
