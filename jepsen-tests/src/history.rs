@@ -12,6 +12,8 @@ mod operation;
 
 use std::io::{BufRead, Cursor, Read};
 
+use rpc_core::driver::text_file;
+
 pub use self::jsonl::HistoryWriter;
 pub use self::lines::{LINE_BYTES_MAX, OPERATIONS_MAX, ReadError};
 pub(crate) use self::operation::Shown;
@@ -32,7 +34,9 @@ pub fn read(mut input: impl BufRead) -> Result<History, ReadError> {
     while lines::read_line(&mut input, blank + 1, &mut first)? && first.trim_ascii().is_empty() {
         blank += 1;
     }
-    let start = first.trim_ascii();
+    let text =
+        text_file::decode(&first, None).map_err(|error| ReadError::line(blank + 1, error.to_string()))?;
+    let start = text.trim_ascii().as_bytes();
     let reader = if start.starts_with(b"{\"") {
         jsonl::read
     } else if start.starts_with(b"{:") {

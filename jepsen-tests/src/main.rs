@@ -4,6 +4,7 @@ mod commands;
 
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 
 /// The servers use the same allocator, and a simulation allocates a lot.
@@ -38,7 +39,14 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let cli = Cli::try_parse().unwrap_or_else(|mut error| {
+        // An endpoint may be a URL with a password.
+        if error.kind() == ErrorKind::ValueValidation {
+            error.insert(ContextKind::InvalidValue, ContextValue::String("...".to_owned()));
+        }
+        error.exit()
+    });
+    let command = cli.command;
     // Simulated nodes fail by plan, thousands of times: their error lines are noise.
     let usual = match command {
         Command::Explore(_) | Command::Plant(_) | Command::Shrink(_) | Command::Sim(_) => "jepsen_tests=info",

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+use kv_client::parser_error;
 use raft_node::disk::sim::SimDisk;
+use rpc_core::driver::text_file;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::panic_message;
 use serde::{Deserialize, Serialize};
@@ -261,7 +263,9 @@ impl Regression {
     /// # Errors
     /// Fails if the file cannot be read or has another format.
     pub fn read(path: &Path) -> io::Result<Self> {
-        Ok(serde_json::from_slice(&fs::read(path)?)?)
+        let bytes = fs::read(path)?;
+        let text = text_file::decode(&bytes, None).map_err(io::Error::other)?;
+        serde_json::from_str(&text).map_err(|error| io::Error::other(parser_error::without_value(error)))
     }
 
     /// Writes the regression to a file.

@@ -51,7 +51,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with_all = ["cluster", "nodes"])]
     endpoints: Vec<Endpoint>,
     /// Key file for --endpoints
-    #[arg(long, value_name = "FILE", env = "KV_KEY_FILE", value_parser = clap::builder::OsStringValueParser::new())]
+    #[arg(long, value_name = "FILE", env = "KV_KEY_FILE", hide_env_values = true)]
+    #[arg(value_parser = clap::builder::OsStringValueParser::new())]
     key_file: Option<OsString>,
     /// Nodes of the cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]

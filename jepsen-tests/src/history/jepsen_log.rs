@@ -86,7 +86,7 @@ impl Call {
                 let to = to.strip_suffix(']').ok_or("a cas needs [from to]")?;
                 Ok(Self::Cas(number(from)?, number(to)?))
             }
-            _ => Err(format!("cannot read the call :{f} {}", value.join(" "))),
+            _ => Err(format!("cannot read the call :{f}")),
         }
     }
 
@@ -132,6 +132,6 @@ impl Call {
 fn number(word: &str) -> Result<Bytes, String> {
     match word.parse::<i64>() {
         Ok(_) => Ok(Bytes::copy_from_slice(word.as_bytes())),
-        Err(_) => Err(format!("{word:?} is not a number")),
+        Err(_) => Err("the value is not a number".to_owned()),
     }
 }

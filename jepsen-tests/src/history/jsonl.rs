@@ -71,7 +71,7 @@ pub(super) fn read(input: &mut impl BufRead, before: u64) -> Result<History, Rea
 /// Removes the line number from a JSON error and keeps the column: serde_json sees one line at a time and
 /// always reports line 1.
 fn column_only(error: &serde_json::Error) -> String {
-    error.to_string().replace(" at line 1 column ", " at column ")
+    kv_client::parser_error::without_value(error).replace(" at line 1 column ", " at column ")
 }
 
 /// Checks that a process has one operation open at a time, and none after an `info`.
@@ -284,7 +284,7 @@ fn bytes_of(
         (Some(_), Some(_)) => Err(format!("{name} and {name}_b64 exclude each other")),
         (None, Some(base64)) => match BASE64.decode(base64) {
             Ok(bytes) => Ok(Some(Some(bytes.into()))),
-            Err(error) => Err(format!("{name}_b64: {error}")),
+            Err(_) => Err(format!("{name}_b64 is not base 64")),
         },
         (text, None) => Ok(text.map(|text| text.map(Bytes::from))),
     }

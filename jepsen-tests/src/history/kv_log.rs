@@ -93,7 +93,11 @@ impl Event {
                 (":key", Value::Text(text)) => key = Some(text),
                 (":value", Value::Text(text)) => value = Some(Bytes::from(text)),
                 (":value", Value::Word("nil")) => {}
-                (name, _) => return Err(format!("cannot read {name:?} and its value")),
+                (name, _) if name.starts_with(':') => {
+                    return Err(format!("cannot read {name:?} and its value"));
+                }
+                // It may be the rest of a value with a quote.
+                _ => return Err("the name of a field must be a :keyword".to_owned()),
             }
         }
         Ok(Self {

@@ -2,6 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
+use rpc_core::driver::text_file;
+
 /// Maximum length of a line, in bytes: room for two values of 2 MiB with every byte escaped. A longer line is
 /// an error.
 pub const LINE_BYTES_MAX: u64 = 32 << 20;
@@ -71,7 +73,7 @@ pub(super) fn for_each_line(
     let mut line = before + 1;
     while read_line(input, line, &mut buffer)? {
         let text =
-            str::from_utf8(&buffer).map_err(|error| ReadError::line(line, format!("not UTF-8: {error}")))?;
+            text_file::decode(&buffer, None).map_err(|error| ReadError::line(line, error.to_string()))?;
         if !text.trim().is_empty() {
             each(line, text.trim()).map_err(|what| ReadError::line(line, what))?;
         }

@@ -113,7 +113,7 @@ fn bad_line_is_named() {
             r#"{"process":9,"op":"cas","key":"k","expect":"a","value":"b","result":"ok","call":3,"ret":4}"#,
             "needs swapped",
         ),
-        (r#"{"process":-9,"op":"delete","key":"k","result":"ok","call":3,"ret":4}"#, "-9"),
+        (r#"{"process":-9,"op":"delete","key":"k","result":"ok","call":3,"ret":4}"#, "expected u64"),
         (r#"{"op":"nemesis","call":3}"#, "a nemesis needs f"),
         ("\u{1}", "expected value"),
     ];
@@ -124,11 +124,19 @@ fn bad_line_is_named() {
 }
 
 #[test]
+fn a_file_from_an_editor_is_read_and_a_wrong_value_is_not_repeated() {
+    let line = r#"{"process":1,"op":"put","key":"k","value":"4711","result":"ok","call":1,"ret":2}"#;
+    assert!(parse(&format!("\u{feff}{line}\r\n")).is_ok());
+    let error = refused(&line.replace("\"4711\"", "4711"));
+    assert!(error.starts_with("line 1: expected a string") && !error.contains("4711"), "{error}");
+}
+
+#[test]
 fn bytes_that_are_not_text_are_named() {
     let error = read(&b"{\"process\":1\n{\"\xff\"}"[..]).unwrap_err().to_string();
     assert!(error.starts_with("line 1: EOF"), "{error}");
     let error = read(&b"\n{\"\xff\"}"[..]).unwrap_err().to_string();
-    assert!(error.starts_with("line 2: not UTF-8"), "{error}");
+    assert!(error.starts_with("line 2: it is not valid UTF-8"), "{error}");
 }
 
 #[test]

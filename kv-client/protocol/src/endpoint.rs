@@ -37,7 +37,7 @@ impl FromStr for Endpoint {
     type Err = BadEndpoint;
 
     fn from_str(text: &str) -> Result<Self, BadEndpoint> {
-        let bad = |why| BadEndpoint { text: text.to_owned(), why };
+        let bad = |why| BadEndpoint { why };
         if let Ok(address) = text.parse::<SocketAddr>() {
             return if address.port() == 0 { Err(bad("the port is 0")) } else { Ok(address.into()) };
         }
@@ -66,11 +66,10 @@ impl fmt::Display for Endpoint {
     }
 }
 
-/// Error for a text that is not an endpoint.
+/// Error for a text that is not an endpoint. It omits the text, which may be a URL with a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("bad address `{text}`: {why}")]
+#[error("bad address: {why}")]
 pub struct BadEndpoint {
-    text: String,
     why: &'static str,
 }
 
@@ -105,13 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_endpoint_is_named_with_its_fault() {
+    fn what_is_no_endpoint_is_refused_and_not_repeated() {
         let long = format!("{}:1", "a".repeat(254));
         let texts =
             ["", "node1", "node1:", "node1:0", "node1:65536", ":7301", "no de:1", "::1:7301", "127.0.0.1:0"];
-        for text in texts.into_iter().chain([long.as_str()]) {
+        for text in texts.into_iter().chain([long.as_str(), "user:secret@node1:7301"]) {
             let error = text.parse::<Endpoint>().unwrap_err().to_string();
-            assert!(error.contains(&format!("`{text}`")), "{error}");
+            assert!(error.starts_with("bad address: ") && !error.contains("secret"), "{error}");
         }
         for text in ["::1", "::1:7301", "[::1]"] {
             let error = text.parse::<Endpoint>().unwrap_err().to_string();

@@ -8,6 +8,7 @@ pub mod log_fields;
 pub mod memory;
 #[cfg(unix)]
 pub mod ownership;
+pub mod parser_error;
 pub mod period;
 mod platform;
 #[cfg(feature = "cli")]

@@ -43,7 +43,9 @@ pub use connect::{CALLS_MAX, Connect, ConnectError};
 #[doc(hidden)]
 pub use console::ownership;
 #[doc(hidden)]
-pub use console::{calendar, load, memory, period, settings_file, shell, size, survey, terminal};
+pub use console::{
+    calendar, load, memory, parser_error, period, settings_file, shell, size, survey, terminal,
+};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use console::{log_fields, point};

@@ -464,7 +464,7 @@ async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
         (&["put", "k"], 2, "Usage: kv-client put <KEY> <VALUE>\n"),
         (&["list", "b/", "--prefix", "a/"], 2, "cannot be used with '--prefix <PREFIX>'"),
         (&["bench", "--value-size", "3MiB"], 2, "must be a size of at most 2MiB"),
-        (&["--endpoints", "nonsense", "get", "k"], 2, "bad address `nonsense`"),
+        (&["--endpoints", "nonsense", "get", "k"], 2, "bad address: no port"),
         (&["get", "k", "--timeout", "soon"], 2, "for '--timeout <TIME>': must be"),
         (&["cas", "k", "v"], 2, "the new value is missing"),
         (&["cas", "k", "a", "b", "--absent"], 2, "there is no expected value"),

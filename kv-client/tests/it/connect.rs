@@ -61,7 +61,7 @@ async fn an_error_names_what_is_wrong() {
     let none: [&str; 0] = [];
     assert_eq!(Client::connect(none).await.unwrap_err().to_string(), "no endpoints given");
     let bad = Client::connect(["127.0.0.1"]).await.unwrap_err().to_string();
-    assert!(bad.contains("`127.0.0.1`") && bad.contains("no port"), "{bad}");
+    assert!(bad.starts_with("bad address: no port"), "{bad}");
     let missing = Client::connect(["127.0.0.1:1"]).key_file("/none/such.key").await.unwrap_err().to_string();
     assert!(missing.contains("/none/such.key"), "{missing}");
     // The socket stays bound and silent, so that no other program answers.

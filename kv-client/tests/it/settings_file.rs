@@ -100,3 +100,32 @@ async fn a_wrong_file_gets_one_sentence_and_can_be_ignored() {
     assert_eq!(home.run(&real, &["get", "a", "--config", "/dev/null"], &there).await.code, Some(3));
     assert_eq!(home.run(&real, &["version"], &[]).await.code, Some(0));
 }
+
+#[tokio::test]
+async fn no_error_repeats_the_value_of_a_setting() {
+    const SECRET: &str = "Zq8example41";
+    let real = Real::start();
+    let mut ends = Vec::new();
+    for text in [
+        format!("endpoints = \"root:{SECRET}@node:7301\""),
+        format!("endpoints = [\"etcd://root:{SECRET}@node\"]"),
+        format!("password = {SECRET}"),
+        format!("timeout = \"{SECRET}\""),
+        format!("{SECRET}=="),
+    ] {
+        ends.push(Home::with(&text).run(&real, &["get", "a"], &[]).await);
+    }
+    let home = Home::with("");
+    let url = format!("https://root:{SECRET}@node:2379");
+    for name in ["KV_ENDPOINTS", "KV_TIMEOUT", "KV_OUTPUT"] {
+        let ended = home.run(&real, &["get", "a"], &[(name, &url)]).await;
+        ended.says(2, name);
+        ends.push(ended);
+    }
+    ends.push(home.run(&real, &["get", "a", "--endpoints", &url], &[]).await);
+    ends.push(home.run(&real, &["get", "a"], &[("KV_KEY_FILE", &key().to_text())]).await);
+    for ended in ends {
+        assert_eq!(ended.code, Some(2), "{ended:?}");
+        assert!(!ended.stderr.contains(SECRET) && !ended.stderr.contains("0707"), "{ended:?}");
+    }
+}

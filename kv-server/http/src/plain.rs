@@ -363,7 +363,7 @@ async fn resolve(gateway: &Gateway, name: &str, parameters: Parameters) -> Resul
     parameters.finish()?;
     let token = match gateway.node.own_write(gateway.context(), name.to_owned()).await {
         Ok(token) => token,
-        Err(Error::NoToken(error)) => return Err(format!("`{name}` is not a token: {error}")),
+        Err(Error::NoToken(error)) => return Err(format!("the path does not end with a token: {error}")),
         Err(error) => return Ok(refused(&error)),
     };
     Ok(resolved(token, name, gateway.node.resolve(token).await))

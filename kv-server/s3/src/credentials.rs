@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredential, AwsCredentialProvider};
 use object_store::{CredentialProvider, StaticCredentialProvider};
 use parking_lot::Mutex;
+use rpc_core::driver::text_file;
 
 use crate::address::Address;
 use crate::environment::Environment;
@@ -154,9 +155,14 @@ impl CredentialsFile {
         if let Err(error) =
             File::open(&self.path).and_then(|file| file.take(FILE_SIZE_MAX).read_to_end(&mut content))
         {
-            return Err(invalid(format!("cannot read the S3 credentials in {path}: {error}")));
+            // Without the path, which may be the keys themselves.
+            return Err(invalid(format!(
+                "cannot read the S3 credentials in backup_credentials_file: {error}"
+            )));
         }
-        let sections = sections(&String::from_utf8_lossy(&content));
+        let text = text_file::decode(&content, None)
+            .map_err(|error| invalid(format!("cannot read the S3 credentials in {path}: {error}")))?;
+        let sections = sections(&text);
         let profile = match (&self.profile, sections.keys().next()) {
             // Lines outside of any section apply whatever the profile is.
             (_, Some(only)) if sections.len() == 1 && (only.is_empty() || self.profile.is_none()) => only,
@@ -196,7 +202,7 @@ impl CredentialProvider for CredentialsFile {
 fn sections(text: &str) -> BTreeMap<String, Environment> {
     let mut sections = BTreeMap::<String, Environment>::new();
     let mut section = "";
-    for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+    for line in text.lines().map(str::trim) {
         if line.starts_with(['#', ';']) {
             continue;
         }

@@ -193,8 +193,10 @@ fn missing_credentials_are_refused_instead_of_asking_a_metadata_service() {
     ] {
         std::fs::write(&file.0, content).unwrap();
         let text = refusal_to_open(url, Some(&file.0), KEYS);
-        assert!(text.ends_with(expected), "{text}");
+        assert!(text.ends_with(expected) && !text.contains("hunter2"), "{text}");
     }
+    let keys_as_name = refusal_to_open(url, Some("aws_secret_access_key=hunter2".as_ref()), KEYS);
+    assert!(!keys_as_name.contains("hunter2"), "{keys_as_name}");
 }
 
 #[tokio::test]

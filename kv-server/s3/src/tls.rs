@@ -1,13 +1,14 @@
 //! Authorities for the certificates of stores and proxies.
 
-use std::io;
-use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use kv_x509::{Authorities, ServerVerifier, provider};
+use rpc_core::driver::text_file;
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
 use crate::environment::Environment;
 use crate::failure::invalid;
@@ -45,8 +46,8 @@ fn named_certificates(environment: &Environment) -> Vec<CertificateDer<'static>>
             for folder in std::env::split_paths(value) {
                 certificates.extend(load_certs_from_paths(None, Some(&folder)).certs);
             }
-        } else {
-            certificates.extend(load_certs_from_paths(Some(Path::new(value)), None).certs);
+        } else if let Ok(file) = fs::read(value) {
+            certificates.extend(CertificateDer::pem_slice_iter(&text_file::decode_pem(file)).flatten());
         }
     }
     certificates

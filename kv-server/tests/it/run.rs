@@ -172,7 +172,7 @@ async fn a_bad_configuration_is_one_sentence_and_exit_2() {
     let folder = tempfile::tempdir().unwrap();
     let cases = [
         (["--id", "1", "--members", "1=nonsense"], "must be HOST:PORT"),
-        (["--id", "x", "--members", "1=127.0.0.1:7301"], "setting `id` = `x` (from --id) must be"),
+        (["--id", "x", "--members", "1=127.0.0.1:7301"], "setting `id` (from --id) must be"),
     ];
     for (arguments, expected) in cases {
         let mut command = kv_server(&["run", "--data"]);

@@ -12,7 +12,7 @@ use rpc_core_transport::security::{KeyError, SharedKey};
 
 use crate::platform;
 use crate::shell::quote;
-use crate::text_file::is_utf16;
+use crate::text_file::{self, InvalidText};
 
 /// Maximum number of bytes read from a file. A key is much shorter.
 const SIZE_MAX: u64 = 4_096;
@@ -85,7 +85,11 @@ pub fn read(path: &Path) -> Result<SharedKey, KeyFileError> {
 /// As [`read`].
 pub fn read_as<K: FromStr<Err = KeyError>>(path: &Path) -> Result<K, KeyFileError> {
     let failed = |error| KeyFileError::new(path, Problem::Read(error));
-    let file = File::open(path).map_err(failed)?;
+    let file = match File::open(path) {
+        Ok(file) => file,
+        Err(_) if has_key(path) => return Err(KeyFileError::new(Path::new(""), Problem::KeyAsName)),
+        Err(error) => return Err(failed(error)),
+    };
     // Read from the open file, since the path may be replaced in the meantime.
     let metadata = file.metadata().map_err(failed)?;
     if metadata.is_dir() {
@@ -96,13 +100,15 @@ pub fn read_as<K: FromStr<Err = KeyError>>(path: &Path) -> Result<K, KeyFileErro
     }
     let mut bytes = Vec::new();
     file.take(SIZE_MAX).read_to_end(&mut bytes).map_err(failed)?;
-    if is_utf16(&bytes) {
-        return Err(KeyFileError::new(path, Problem::Utf16));
-    }
-    let text = String::from_utf8_lossy(&bytes);
-    // Some editors on Windows write a byte-order mark at the start.
-    let text = text.trim_prefix('\u{feff}');
+    let text =
+        text_file::decode(&bytes, None).map_err(|error| KeyFileError::new(path, Problem::Text(error)))?;
     text.parse().map_err(|error| KeyFileError::new(path, Problem::NoKey(error)))
+}
+
+/// Returns whether a path contains a key, as after `KV_KEY_FILE=$(cat FILE)`. No error may repeat such a path.
+fn has_key(path: &Path) -> bool {
+    let is_key = |word: &str| word.len() == 64 && word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    path.file_name().is_some_and(|name| name.to_string_lossy().split_whitespace().any(is_key))
 }
 
 /// Key file that is read again and again.
@@ -154,7 +160,8 @@ enum Problem {
     Write(io::Error),
     Read(io::Error),
     Readable { mode: u32 },
-    Utf16,
+    KeyAsName,
+    Text(InvalidText),
     NoKey(KeyError),
 }
 
@@ -179,7 +186,10 @@ impl fmt::Display for KeyFileError {
                     quote(&self.path.to_string_lossy())
                 )
             }
-            Problem::Utf16 => write!(f, "key file {path} is UTF-16 text: save it as UTF-8"),
+            Problem::KeyAsName => {
+                f.write_str("a key was given in place of a key file: name the file instead")
+            }
+            Problem::Text(error) => write!(f, "key file {path} holds no key: {error}"),
             Problem::NoKey(error) => write!(f, "key file {path} holds no key: {error}"),
         }
     }
@@ -190,7 +200,8 @@ impl std::error::Error for KeyFileError {
         match &self.problem {
             Problem::Write(error) | Problem::Read(error) => Some(error),
             Problem::NoKey(error) => Some(error),
-            Problem::Exists | Problem::Readable { .. } | Problem::Utf16 => None,
+            Problem::Text(error) => Some(error),
+            Problem::Exists | Problem::Readable { .. } | Problem::KeyAsName => None,
         }
     }
 }
@@ -226,9 +237,14 @@ mod tests {
         assert!(read(&other).unwrap_err().to_string().contains("holds no key"));
         fs::write(&other, [0xff; 32]).unwrap();
         assert!(read(&other).unwrap_err().to_string().contains("holds no key"));
-        let utf16: Vec<u8> = key.to_text().encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let saved = format!("\u{feff}{}", key.to_text());
+        let utf16: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(&other, utf16).unwrap();
-        assert!(read(&other).unwrap_err().to_string().ends_with("is UTF-16 text: save it as UTF-8"));
+        assert_eq!(read(&other).unwrap(), key);
+        for name in [key.to_text(), "09".repeat(32)] {
+            let error = read(Path::new(&name)).unwrap_err();
+            assert!(!format!("{error} {error:?}").contains("0909"), "{error}");
+        }
         assert!(read(&folder.join("none")).unwrap_err().to_string().contains("cannot be read"));
         assert!(read(&folder).unwrap_err().to_string().ends_with("cannot be read: is a directory"));
         fs::remove_dir_all(&folder).unwrap();

@@ -17,6 +17,13 @@ pub fn decode<'a>(bytes: &'a [u8], encoding: Option<&'static Encoding>) -> Resul
     if has_errors { Err(InvalidText(used)) } else { Ok(text) }
 }
 
+/// Returns a file of certificates or keys for its parser: as [`decode`] returns it, or else unchanged.
+///
+/// Such a file need not be text. It may be DER, or PEM with remarks in any encoding between the blocks.
+pub fn decode_pem(bytes: Vec<u8>) -> Vec<u8> {
+    decode(&bytes, None).map(|text| text.into_owned().into_bytes()).unwrap_or(bytes)
+}
+
 /// Returns whether only the user `owner` can read a file with the permissions `mode`, or also its group if
 /// the owner is root.
 ///
@@ -25,15 +32,6 @@ pub fn decode<'a>(bytes: &'a [u8], encoding: Option<&'static Encoding>) -> Resul
 pub fn is_private(mode: u32, owner: u32) -> bool {
     let allowed = if owner == 0 { 0o640 } else { 0o600 };
     mode & 0o077 & !allowed == 0
-}
-
-/// Returns whether a text begins with the byte-order mark of UTF-16, or with an ASCII character in UTF-16.
-pub fn is_utf16(text: &[u8]) -> bool {
-    match *text {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => true,
-        [first, second, ..] => (first == 0) != (second == 0),
-        _ => false,
-    }
 }
 
 #[cfg(test)]
@@ -70,12 +68,8 @@ mod tests {
     }
 
     #[test]
-    fn utf16_is_recognized_with_and_without_a_byte_order_mark() {
-        for text in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0b\0", b"\0a\0b"] {
-            assert!(is_utf16(text), "{text:?}");
-        }
-        for text in [&b""[..], b"a", b"ab", b"\xef\xbb\xbfa", b"\0\0"] {
-            assert!(!is_utf16(text), "{text:?}");
-        }
+    fn pem_is_decoded_and_der_is_not() {
+        assert_eq!(decode_pem(b"\xff\xfe-\0-\0".to_vec()), b"--");
+        assert_eq!(decode_pem(b"\x30\x82\x01".to_vec()), b"\x30\x82\x01");
     }
 }

@@ -23,7 +23,7 @@ use std::fmt;
 use bytes::Bytes;
 pub use ciborium::Value;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Expected, Unexpected};
 
 pub use self::diagnostic::{Diagnostic, SHOWN_MAX, diagnostic};
 pub use self::notation::{NotationError, from_diagnostic};
@@ -125,6 +125,25 @@ impl serde::ser::Error for CodecError {
 impl serde::de::Error for CodecError {
     fn custom<T: fmt::Display>(message: T) -> Self {
         Self::new(message)
+    }
+
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::new(format_args!("invalid type: {}, expected {expected}", kind_of(found)))
+    }
+
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Self::new(format_args!("invalid value: {}, expected {expected}", kind_of(found)))
+    }
+}
+
+/// Returns the kind of an item. serde would also print its value, which may be a secret.
+fn kind_of(found: Unexpected<'_>) -> Unexpected<'_> {
+    match found {
+        Unexpected::Bool(_) => Unexpected::Other("boolean"),
+        Unexpected::Unsigned(_) | Unexpected::Signed(_) => Unexpected::Other("integer"),
+        Unexpected::Float(_) => Unexpected::Other("floating point"),
+        Unexpected::Char(_) | Unexpected::Str(_) => Unexpected::Other("string"),
+        other => other,
     }
 }
 

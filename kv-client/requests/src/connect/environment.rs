@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use rpc_core::driver::text_file;
+
 use crate::console::settings_file::{
     self, BadValue, ENDPOINTS_DEFAULT, NONE, SIZE_MAX, Settings, VARIABLE, trim,
 };
@@ -56,14 +58,15 @@ fn parse<T>(
 
 fn read(path: &Path, source: &str) -> Result<Settings, SettingsError> {
     let wrong = |problem: String| SettingsError(format!("{source}: `{}` {problem}", path.display()));
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let size = File::open(path)
-        .and_then(|file| file.take(SIZE_MAX + 1).read_to_string(&mut text))
+        .and_then(|file| file.take(SIZE_MAX + 1).read_to_end(&mut bytes))
         .map_err(|error| wrong(format!("cannot be read: {error}")))?;
     if size as u64 > SIZE_MAX {
         return Err(wrong(format!("is larger than the limit of {SIZE_MAX} bytes")));
     }
-    Settings::parse(text.trim_start_matches('\u{feff}'), path).map_err(|problem| wrong(problem.to_string()))
+    let text = text_file::decode(&bytes, None).map_err(|error| wrong(format!("cannot be read: {error}")))?;
+    Settings::parse(&text, path).map_err(|problem| wrong(problem.to_string()))
 }
 
 #[cfg(test)]
@@ -90,5 +93,13 @@ mod tests {
         for name in [VARIABLE, "KV_ENDPOINTS", "KV_TIMEOUT"] {
             assert!(with(&[(name, "wrong")]).unwrap_err().to_string().starts_with(name));
         }
+    }
+
+    #[test]
+    fn the_file_may_be_utf16() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = "\u{feff}timeout = \"7s\"\r\n";
+        std::fs::write(&file, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>()).unwrap();
+        assert_eq!(read(file.path(), "file").unwrap().timeout.unwrap().as_secs(), 7);
     }
 }

@@ -1,13 +1,15 @@
 //! Settings file of the command `kv-client` and of `Client::from_env`. `kv-server dev` looks for it too, because the
 //! commands that it prints must not go to the cluster of that file.
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, fmt};
 
+use rpc_core::driver::text_file;
 use toml::{Table, Value};
 
-use super::{period, platform};
+use super::{parser_error, period, platform};
 use crate::endpoint::{BadEndpoint, Endpoint};
 
 /// Endpoints if no setting names any: those of `kv-server dev`.
@@ -60,7 +62,7 @@ impl Settings {
         let table: Table = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = 1 + before.filter(|byte| *byte == b'\n').count();
-            BadSettings::Syntax(line, error.message().replace('\n', ", "))
+            BadSettings::Syntax(line, parser_error::without_value(error.message()))
         })?;
         let mut settings = Self::default();
         for (key, value) in &table {
@@ -159,9 +161,13 @@ pub fn timeout(text: &str) -> Result<Duration, BadValue> {
     Ok(duration)
 }
 
-/// Removes the surrounding white space and a byte-order mark, which values from files often have.
+/// Removes the surrounding white space from a value. It is decoded like a file, because it may be one: `$(cat FILE)`.
 pub fn trim(text: &str) -> &str {
-    text.trim_matches(|character: char| character.is_whitespace() || character == '\u{feff}')
+    match text_file::decode(text.as_bytes(), None) {
+        Ok(Cow::Borrowed(decoded)) => decoded.trim(),
+        // Decoding UTF-8 neither fails nor copies.
+        _ => text.trim(),
+    }
 }
 
 fn endpoint_list(value: &Value) -> Result<Vec<Endpoint>, BadValue> {

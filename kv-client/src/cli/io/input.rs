@@ -222,10 +222,10 @@ mod tests {
         for (text, seconds) in table {
             assert_eq!(ttl(text).unwrap(), Duration::from_secs(seconds), "{text}");
         }
-        for text in ["0", "500ms", "401d", "99999999999999999999s", "9999999999999999999d"] {
+        for text in ["0", "500ms", "401d", "99999999999s"] {
             assert_eq!(ttl(text).unwrap_err().to_string(), "must be 1s to 400d", "{text}");
         }
-        for text in ["", "s", "-1s", "5w"] {
+        for text in ["", "s", "-1s", "5y", "99999999999999999999s", "9999999999999999999d"] {
             assert_eq!(ttl(text).unwrap_err().to_string(), format!("must be {}", period::FORM), "{text}");
         }
     }
@@ -239,7 +239,7 @@ mod tests {
             ("https://kv1:2379", "is for etcdctl and curl"),
             ("", "at least one HOST:PORT"),
             (",", "at least one HOST:PORT"),
-            ("a:1,b", "`b`: no port"),
+            ("a:1,b", "bad address: no port"),
             ("a:1 b:2", "commas between"),
             ("a:1;b:2", "commas between"),
             ("::1:7301", "in brackets"),

@@ -6,6 +6,7 @@ use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use kv_client::{Token, TokenError, ownership};
+use rpc_core::driver::text_file;
 
 use super::input;
 use super::staged::{Kind, Staged};
@@ -45,10 +46,11 @@ impl TokenFile {
         }
         let mut bytes = Vec::new();
         File::open(&new.path)?.take(TOKEN_FILE_SIZE_MAX).read_to_end(&mut bytes)?;
-        let text = String::from_utf8_lossy(&bytes);
-        let word = input::trim(&text);
+        let no_token = || io::Error::other("the file holds something else than a token, and is not replaced");
+        let text = text_file::decode(&bytes, None).map_err(|_| no_token())?;
+        let word = text.trim();
         if !word.is_empty() && word.parse::<Token>() == Err(TokenError::Prefix) {
-            return Err(io::Error::other("the file holds something else than a token, and is not replaced"));
+            return Err(no_token());
         }
         let token = text.strip_suffix("\n\n").and_then(|token| token.parse().ok());
         fs::remove_file(&new.path)?;

@@ -80,7 +80,7 @@ pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes,
                 true => engine.decode(text.replace(['\r', '\n'], "")),
                 false => engine.decode(text),
             };
-            decoded.map(Into::into).map_err(|error| E::custom(format!("bad base 64: {error}")))
+            decoded.map(Into::into).map_err(|_| E::custom("expected bytes in base 64"))
         }
 
         fn visit_unit<E>(self) -> Result<Bytes, E> {
@@ -113,7 +113,7 @@ where
         }
 
         fn visit_i128<E: Error>(self, number: i128) -> Result<T, E> {
-            T::try_from(number).map_err(|_| E::custom(format!("{number} is not a number of 64 bits")))
+            T::try_from(number).map_err(|_| E::custom(NOT_AN_INTEGER))
         }
 
         /// Some languages write whole numbers with a fraction or an exponent.
@@ -121,11 +121,11 @@ where
             if number.fract() == 0.0 && number.abs() <= EXACT_MAX {
                 return self.visit_i128(number as i128);
             }
-            Err(E::custom(format!("{number} is not a whole number of 64 bits")))
+            Err(E::custom(NOT_AN_INTEGER))
         }
 
         fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
-            text.parse().map_err(|_| E::custom(format!("`{text}` is not a number of 64 bits")))
+            text.parse().map_err(|_| E::custom(NOT_AN_INTEGER))
         }
 
         fn visit_unit<E: Error>(self) -> Result<T, E> {
@@ -134,6 +134,8 @@ where
     }
     deserializer.deserialize_any(IntVisitor(PhantomData))
 }
+
+const NOT_AN_INTEGER: &str = "expected a whole number of 64 bits";
 
 /// Greatest whole number below which a floating-point number is exact: 2^53.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;

@@ -317,7 +317,7 @@ pub(super) fn given_limit(parameters: &mut Parameters) -> Result<Option<u32>, St
     let Some(value) = parameters.take("limit") else { return Ok(None) };
     let text = String::from_utf8_lossy(&value);
     let limit = text.parse().ok().filter(|limit| (1..=LIMIT_MAX).contains(limit));
-    let bad = || format!("`limit={text}`: a limit is a whole number from 1 to {LIMIT_MAX}");
+    let bad = || format!("`limit`: a limit is a whole number from 1 to {LIMIT_MAX}");
     limit.map(Some).ok_or_else(bad)
 }
 
@@ -402,7 +402,7 @@ async fn leases(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpRep
     let from = match parameters.take("from") {
         Some(id) => {
             let text = String::from_utf8_lossy(&id);
-            let bad = |_| format!("`from={text}`: a lease id is 1 to 16 hexadecimal digits");
+            let bad = |_| "`from`: a lease id is 1 to 16 hexadecimal digits".to_owned();
             u64::from_str_radix(&text, 16).map_err(bad)?
         }
         None => 0,

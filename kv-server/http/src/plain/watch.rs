@@ -72,7 +72,8 @@ pub(super) async fn watch(
 /// Parses the place after which a watch begins.
 fn position(id: &[u8]) -> Result<At, String> {
     let id = String::from_utf8_lossy(id);
-    event_id::parse(&id).ok_or_else(|| format!("`{id}` is neither a revision nor the id of an event"))
+    event_id::parse(&id)
+        .ok_or_else(|| "the start of the watch is neither a revision nor the id of an event".to_owned())
 }
 
 /// Subscribes to the changes after a revision, and returns the id of the cluster too.

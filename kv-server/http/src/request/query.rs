@@ -53,7 +53,7 @@ impl Parameters {
             b"true" | b"1" | b"yes" | b"on" => Ok(true),
             b"false" | b"0" | b"no" | b"off" => Ok(false),
             // An empty value may mean either: a variable that is not set, or a library's spelling of the name alone.
-            _ => Err(format!("`{name}={}`: give true or false", String::from_utf8_lossy(&value))),
+            _ => Err(format!("`{name}`: give true or false")),
         }
     }
 
@@ -67,7 +67,7 @@ impl Parameters {
     pub(crate) fn take_revision(&mut self, name: &str) -> Result<Option<u64>, String> {
         let Some(value) = self.take(name) else { return Ok(None) };
         let text = String::from_utf8_lossy(&value);
-        text.parse().map(Some).map_err(|_| format!("`{name}={text}`: a revision is a whole number"))
+        text.parse().map(Some).map_err(|_| format!("`{name}`: a revision is a whole number"))
     }
 
     /// As [`Parameters::take`], for a signed integer.
@@ -76,7 +76,7 @@ impl Parameters {
         let text = String::from_utf8_lossy(&value);
         // In a query, the sign of `+1` arrives as a space.
         let number = text.trim_start().parse();
-        number.map(Some).map_err(|_| format!("`{name}={text}`: give a 64-bit integer, such as 1 or -5"))
+        number.map(Some).map_err(|_| format!("`{name}`: give a 64-bit integer, such as 1 or -5"))
     }
 
     /// As [`Parameters::take`], for a time such as `30s`.
@@ -85,8 +85,8 @@ impl Parameters {
         let text = String::from_utf8_lossy(&value);
         match period::duration(&text) {
             Some(time) if time <= Duration::from_millis(u64::MAX) => Ok(Some(time)),
-            Some(_) => Err(format!("`{name}={text}`: this time is too long")),
-            None => Err(format!("`{name}={text}`: a time is {}", period::FORM)),
+            Some(_) => Err(format!("`{name}`: this time is too long")),
+            None => Err(format!("`{name}`: a time is {}", period::FORM)),
         }
     }
 
@@ -123,7 +123,7 @@ mod tests {
         for query in ["ttl=90", "ttl=1.5m", "ttl=1m30s", "ttl=90000ms"] {
             assert_eq!(Parameters::new(Some(query)).take_time("ttl"), Ok(Some(Duration::from_secs(90))));
         }
-        for query in ["ttl", "ttl=", "ttl=s", "ttl=1w", "ttl=99999999999999999999d"] {
+        for query in ["ttl", "ttl=", "ttl=s", "ttl=1y", "ttl=99999999999999999999d"] {
             assert!(Parameters::new(Some(query)).take_time("ttl").is_err(), "{query}");
         }
     }

@@ -673,7 +673,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_names_the_setting_its_value_and_what_it_must_be() {
+    fn every_mistake_names_the_setting_and_what_it_must_be() {
         let with = |change: fn(&mut RunArgs)| {
             let mut args = args();
             change(&mut args);
@@ -682,7 +682,7 @@ mod tests {
         let cases = [
             (
                 with(|args| args.id = Some("1000".into())),
-                "setting `id` = `1000` (from --id) must be a whole number from 0 to 999",
+                "setting `id` (from --id) must be a whole number from 0 to 999",
             ),
             (with(|args| args.id = Some("4".into())), "must hold this node's own id 4"),
             (with(|args| args.members = Some("1=a".into())), "must be HOST:PORT"),
@@ -698,10 +698,7 @@ mod tests {
             (with(|args| args.listen = Some("node1:7301".into())), "must be IP:PORT"),
             (with(|args| args.listen = Some("0.0.0.0:7301".into())), "add --insecure"),
             (with(|args| args.data = None), "use --data, KV_DATA or the file of --config"),
-            (
-                with(|args| args.join = Some("yes".into())),
-                "setting `join` = `yes` (from --join) must be true",
-            ),
+            (with(|args| args.join = Some("yes".into())), "setting `join` (from --join) must be true"),
             (with(|args| args.config = Some("no-such-file".into())), "`no-such-file` cannot be read"),
         ];
         for (message, expected) in cases {
@@ -716,7 +713,7 @@ mod tests {
             ("id = 1.5", ", line 1, column 6) must be a whole number"),
             ("join = true\nid = \"one\"", ", line 2, column 6) must be a whole number"),
             ("id = [[1]]", "is wrong at line 1, column 6: `id` must be a text, a number, a list or a table"),
-            ("join = true\nid = ", "is not TOML: line 2, column 6, key `id`: "),
+            ("join = true\nid = ", "is not TOML: line 2, column 6: "),
             ("id 1", "is not TOML: line 1, column 4"),
         ] {
             let (_file, config) = file(text);
@@ -726,14 +723,43 @@ mod tests {
     }
 
     #[test]
-    fn a_file_may_begin_with_a_byte_order_mark_but_must_be_utf_8() {
-        let (_file, config) = file("\u{feff}id = 2");
-        assert_eq!(load(RunArgs { config, id: None, ..args() }).unwrap().server.node.id, 2);
-        let mut utf_16 = tempfile::NamedTempFile::new().unwrap();
-        utf_16.write_all(&[0xff, 0xfe, b'i', 0, b'd', 0]).unwrap();
-        let config = Some(utf_16.path().display().to_string());
-        let message = load(RunArgs { config, ..args() }).unwrap_err();
-        assert!(message.ends_with("is UTF-16 text: save it as UTF-8"), "{message}");
+    fn a_file_is_read_as_editors_on_windows_save_it() {
+        let text = "\u{feff}id = 2\r\n";
+        for bytes in [text.as_bytes().to_vec(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(&bytes).unwrap();
+            let config = Some(file.path().display().to_string());
+            assert_eq!(load(RunArgs { config, id: None, ..args() }).unwrap().server.node.id, 2);
+        }
+    }
+
+    #[test]
+    fn no_error_repeats_the_value_of_a_setting() {
+        const SECRET: &str = "Zq8example41";
+        let values =
+            [SECRET.to_owned(), format!("1=a:1,2=me:{SECRET}@b:1"), format!("https://me:{SECRET}@b:1")];
+        for name in typed::NAMES {
+            for value in &values {
+                let environment = |asked: &str| match asked {
+                    _ if asked == variable_name(name) => Some(value.clone()),
+                    "KV_ID" => Some("1".to_owned()),
+                    "KV_MEMBERS" => Some(MEMBERS.to_owned()),
+                    "KV_DATA" => Some("data".to_owned()),
+                    "KV_HTTP" => cfg!(feature = "http").then(|| "127.0.0.1:2379".to_owned()),
+                    _ => None,
+                };
+                let error =
+                    RunConfig::load(RunArgs::default(), environment).map_or_else(Some, |it| it.log.problem);
+                let message = error.map(|error| format!("{error} {error:?}")).unwrap_or_default();
+                // The error of a key file has its name, unless that contains a key.
+                assert!(!message.contains(SECRET) || *name == "key_file", "{message}");
+            }
+        }
+        for line in [format!("id = {SECRET}"), format!("{SECRET}=="), format!("id = \"\\{SECRET}\"")] {
+            let (_file, config) = file(&line);
+            let message = load(RunArgs { config, ..args() }).unwrap_err();
+            assert!(message.contains("line 1") && !message.contains(SECRET), "{message}");
+        }
     }
 
     #[test]
@@ -764,7 +790,7 @@ mod tests {
         assert!(
             with("KV_KEY_FILE", "/k\u{fffd}y").unwrap_err().ends_with("(from KV_KEY_FILE) is not UTF-8 text")
         );
-        let members = Some(format!("\u{feff} {}, ", MEMBERS.replace(',', " , ")));
+        let members = Some(format!(" {}, ", MEMBERS.replace(',', " , ")));
         assert_eq!(load(RunArgs { members, ..args() }).unwrap().server.node.members.len(), 3);
     }
 
@@ -773,10 +799,7 @@ mod tests {
         let log = load(RunArgs { log: Some("loud".to_owned()), ..args() }).unwrap().log;
         assert_eq!(log.text, log::DEFAULT);
         let problem = log.problem.unwrap().to_string();
-        assert!(
-            problem.starts_with("setting `log` = `loud` (from --log) has the unknown level"),
-            "{problem}"
-        );
+        assert!(problem.starts_with("setting `log` (from --log) has an unknown level"), "{problem}");
     }
 
     #[test]
@@ -810,12 +833,10 @@ mod tests {
         let both = load(RunArgs { insecure: Some("true".to_owned()), ..anywhere() }).unwrap();
         assert!(both.server.security.is_encrypted(), "the key wins");
         let none = load(RunArgs { key_file: Some("no-such-file".to_owned()), ..args() }).unwrap_err();
-        assert!(none.contains("`key_file` = `no-such-file` (from --key-file) cannot be used"), "{none}");
-        let utf16 =
-            SharedKey::new([3; 32]).to_text().encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
-        std::fs::write(&path, utf16).unwrap();
-        let refused = load(anywhere()).unwrap_err();
-        assert!(refused.ends_with("is UTF-16 text: save it as UTF-8"), "{refused}");
+        assert!(
+            none.contains("`key_file` (from --key-file) cannot be used: key file no-such-file"),
+            "{none}"
+        );
     }
 
     #[test]

@@ -33,8 +33,16 @@ const GUESSES: &[(&str, &str)] = &[
 /// Commands and options that replace or discard data. A similar spelling is no reason to suggest them.
 const DESTRUCTIVE: &str = "set-aside start-over hand-back recover restore --rebuild --drop-old --force --yes";
 
-/// Replaces the tips of clap, which compares only spellings.
+/// Replaces the tips of clap, which compares only spellings, and hides a wrong value, which may contain a password.
 pub(crate) fn advise(mut error: clap::Error) -> clap::Error {
+    if error.kind() == ErrorKind::ValueValidation {
+        error.insert(ContextKind::InvalidValue, ContextValue::String("...".to_owned()));
+    }
+    if error.kind() == ErrorKind::UnknownArgument
+        && error.get(ContextKind::InvalidArg).is_some_and(|word| !word.to_string().starts_with('-'))
+    {
+        error.insert(ContextKind::InvalidArg, ContextValue::String("...".to_owned()));
+    }
     if let Some(ContextValue::String(option)) = error.get(ContextKind::SuggestedArg)
         && has(DESTRUCTIVE, option)
     {
@@ -93,6 +101,13 @@ mod tests {
             ("kv-server --help", "Commands:\n  dev "),
         ] {
             assert!(message(line).contains(expected), "{}", message(line));
+        }
+    }
+
+    #[test]
+    fn a_wrong_value_is_not_repeated() {
+        for line in ["kv-server run --id 1 secret", "kv-server init https://root:secret@node"] {
+            assert!(!message(line).contains("secret"), "{}", message(line));
         }
     }
 

@@ -197,7 +197,7 @@ fn bad_requests_get_one_sentence_and_have_no_effect() {
             ("GET", "/kv/a?rev=x", 400, "`rev=x`"),
             ("GET", "/kv/a?rev=99", 400, "revision 99 does not exist yet"),
             ("GET", "/kv", 404, "does not serve /kv"),
-            ("GET", "/kv/a?stale=", 400, "`stale=`: give true or false"),
+            ("GET", "/kv/a?stale=", 400, "`stale`: give true or false"),
             ("GET", "/kv/a?stale&stale=false", 400, "given twice"),
             ("PUT", "/kv/a?ttl=1h&ttl=none", 400, "given twice"),
             ("GET", "/keys?contains=a&folders", 400, "cannot be combined"),

@@ -45,8 +45,7 @@ impl Status {
 /// Fails with a sentence that names the URL.
 #[doc(hidden)]
 pub fn peer_address(url: &str) -> Result<String, String> {
-    let invalid =
-        |problem: &dyn std::fmt::Display| format!("`{}` is not a peer URL: {problem}", url.escape_debug());
+    let invalid = |problem: &dyn std::fmt::Display| format!("not a peer URL: {problem}");
     let (scheme, address) = url.split_once("://").unwrap_or(("udp", url));
     if !["http", "https", "udp"].contains(&scheme) {
         return Err(invalid(&"its scheme must be http, https or udp"));

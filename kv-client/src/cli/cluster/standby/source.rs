@@ -8,6 +8,7 @@ use bytes::Bytes;
 use clap::Args;
 use kv_client::Endpoint;
 use kv_client::api::{SourceConfig, SourceKind};
+use rpc_core::driver::text_file;
 
 use crate::cli::Exit;
 use crate::cli::io::input;
@@ -87,9 +88,7 @@ impl SourceArgs {
             };
         }
         for endpoint in endpoints {
-            endpoint
-                .parse::<Endpoint>()
-                .map_err(|error| format!("the source {endpoint} is not valid: {error}"))?;
+            endpoint.parse::<Endpoint>().map_err(|error| format!("the source is not valid: {error}"))?;
         }
         let is_for_etcd = self.cacert.is_some() || self.cert.is_some();
         if is_for_etcd || endpoints.iter().any(|endpoint| endpoint.ends_with(":2379")) {
@@ -107,7 +106,7 @@ fn file(path: &Path) -> Result<Bytes, Exit> {
     let mut content = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_SIZE_MAX + 1).read_to_end(&mut content));
     match read {
-        Ok(size) if size as u64 <= FILE_SIZE_MAX => Ok(content.into()),
+        Ok(size) if size as u64 <= FILE_SIZE_MAX => Ok(text_file::decode_pem(content).into()),
         Ok(_) => {
             Err(Exit::Usage
                 .because(format_args!("{} is too large for a certificate or a key", path.display())))

@@ -5,6 +5,7 @@ use std::future::Future;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use hyper::StatusCode;
+use kv_client::parser_error::without_value;
 use rpc_core::runtime::Runtime;
 use serde::Serialize;
 
@@ -56,7 +57,7 @@ impl Encoding {
             Self::Json => serde_json::from_slice(bytes).map_err(|error| {
                 Fault::invalid(format!(
                     "the message in the request cannot be read: {:.512}",
-                    error.to_string()
+                    without_value(error)
                 ))
             }),
             Self::Grpc => Q::decode(&grpc::message(bytes)?[..]).map_err(Fault::undecodable),
@@ -112,7 +113,27 @@ fn parse_json<Q: Request>(body: &Bytes) -> Result<Q, Fault> {
     match body.trim_ascii_start().first() {
         None => Ok(Q::default()),
         // An array would be taken for the fields in their order.
-        Some(b'{') => serde_json::from_slice(body).map_err(Fault::undecodable),
+        Some(b'{') => serde_json::from_slice(body).map_err(|error| Fault::undecodable(without_value(error))),
         Some(_) => Err(Fault::invalid("the request is not a JSON object")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::etcd::message::PutRequest;
+
+    #[test]
+    fn an_error_has_the_position_of_a_wrong_value_and_not_the_value() {
+        for field in
+            [r#""value": 4711"#, r#""value": "4711!""#, r#""lease": "4711!""#, r#""prev_kv": "4711""#]
+        {
+            let body = Bytes::from(format!("{{{field}}}"));
+            for parsed in [parse_json::<PutRequest>(&body), Encoding::Json.parse_streamed(&body)] {
+                let message = parsed.unwrap_err().message;
+                assert!(message.contains("expected") && message.contains("line 1 column"), "{message}");
+                assert!(!message.contains("4711"), "{message}");
+            }
+        }
     }
 }

@@ -40,16 +40,19 @@ struct Value {
 pub(super) fn read(words: &[String], variables: &Variables) -> Result<Request, ConfigError> {
     let mut given = Given::default();
     let mut words = words.iter();
+    let mut previous = "etcd".to_owned();
     while let Some(word) = words.next() {
         if word == "--" && words.len() == 0 {
             break;
         }
         let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
-            let problem = match word.as_str() {
-                "gateway" | "grpc-proxy" => "is a command of etcd that does not exist here",
-                _ => "is not a flag: a switch takes its value after `=`, as in --client-cert-auth=true",
-            };
-            return Err(ConfigError::new(word, problem));
+            if word == "gateway" || word == "grpc-proxy" {
+                return Err(ConfigError::new(word, "is a command of etcd that does not exist here"));
+            }
+            // The word is not repeated, because it may be a part of a password.
+            let problem = "is followed by a word that is not a flag: a switch takes its value after `=`, as in \
+                           --client-cert-auth=true";
+            return Err(ConfigError::new(&previous, problem));
         };
         let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
         if name == "h" || name == "help" {
@@ -64,6 +67,7 @@ pub(super) fn read(words: &[String], variables: &Variables) -> Result<Request, C
             None if flag.is_switch => "true",
             None => words.next().ok_or_else(|| ConfigError::new(&spelling, "needs a value"))?,
         };
+        previous.clone_from(&spelling);
         given.values.insert(flag.name, Value { flag, text: text.to_owned(), spelling, place: None });
     }
     if given.is_on("version")? {

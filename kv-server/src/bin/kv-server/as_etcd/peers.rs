@@ -205,8 +205,7 @@ fn cluster(text: &str) -> anyhow::Result<Vec<Listed>> {
         return Ok(members);
     }
     for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
-        let (name, url) =
-            item.split_once('=').with_context(|| format!("has `{item}`, which must be NAME=URL"))?;
+        let (name, url) = item.split_once('=').context("has a member that must be NAME=URL")?;
         let url = Url::parse(url)?;
         // Members that were added but have not started have no names.
         match members.iter_mut().find(|member| member.name == name && !name.is_empty()) {

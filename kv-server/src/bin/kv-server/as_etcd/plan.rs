@@ -214,7 +214,7 @@ pub(super) fn log_outputs(given: &Given) -> Result<Vec<Stream>, ConfigError> {
         "stdout" => Ok(output::stream(&io::stdout())),
         file => match OpenOptions::new().append(true).create(true).mode(0o640).open(file) {
             Ok(file) => Ok(Box::new(file) as Stream),
-            Err(error) => Err(given.error(flag, &format!("has `{file}`, which cannot be opened: {error}"))),
+            Err(error) => Err(given.error(flag, &format!("has a file that cannot be opened: {error}"))),
         },
     };
     names.into_iter().map(open).collect()

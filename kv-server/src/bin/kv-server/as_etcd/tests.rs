@@ -174,7 +174,7 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
     for (line, expected) in [
         ("--nmae a", "`--nmae` is not a flag of etcd"),
         ("--name", "`--name` needs a value"),
-        ("--client-cert-auth true", "`true` is not a flag"),
+        ("--client-cert-auth true", "`--client-cert-auth` is followed by a word that is not a flag"),
         ("grpc-proxy start", "`grpc-proxy` is a command of etcd"),
         ("ETCD_NAME=a --name a", "is set twice, by --name and by ETCD_NAME"),
         ("ETCD_ROOT_PASSWORD=x", "`ETCD_ROOT_PASSWORD` would leave the store open"),
@@ -220,7 +220,7 @@ fn every_mistake_is_one_sentence_that_names_the_flag() {
         ("--name a --initial-cluster a=http://a:1,b=http://b:1", "set --listen-peer-urls to that port"),
         (
             "--initial-advertise-peer-urls http://a*b:2380",
-            "(from --initial-advertise-peer-urls) has the address",
+            "(from --initial-advertise-peer-urls) has an address",
         ),
         ("--name a --initial-cluster a=unix://a:1,b=unix://b:1", "which no Unix socket carries"),
         ("--initial-cluster-state old", "must be new or existing"),
@@ -369,5 +369,24 @@ fn a_mistake_in_a_file_has_its_line() {
     for empty in ["", "# nothing\n", "---\n"] {
         folder.write("etcd.yml", empty);
         assert!(folder.plan("--config-file DIR/etcd.yml").is_ok(), "{empty:?}");
+    }
+}
+
+#[test]
+fn no_error_repeats_a_password() {
+    let folder = Folder::new();
+    for line in [
+        "--listen-client-urls http://root:Zq8example41@127.0.0.1:2379",
+        "--advertise-client-urls http://root:Zq8example41@a:2379",
+        "--initial-advertise-peer-urls root:Zq8example41@a:2380",
+        "--initial-cluster default=http://root:Zq8example41@a:2380",
+        "--initial-cluster http://root:Zq8example41@a:2380",
+        "--discovery https://discovery.example/Zq8example41",
+        "--auth-token jwt,Zq8example41",
+        "--initial-cluster-token two Zq8example41",
+        &format!("{TLS} --key-file Zq8example41"),
+    ] {
+        let error = folder.plan(line).err().unwrap_or_else(|| panic!("{line} is accepted"));
+        assert!(!error.contains("Zq8example41"), "{line}: {error}");
     }
 }

@@ -49,8 +49,7 @@ fn jwt_ttl(text: &str) -> anyhow::Result<Option<Duration>> {
     }
     let mut ttl = 5 * MINUTE;
     for option in parts {
-        let (name, value) =
-            option.split_once('=').with_context(|| format!("has `{option}`, which must be NAME=VALUE"))?;
+        let (name, value) = option.split_once('=').context("has an option that must be NAME=VALUE")?;
         if name == "ttl" {
             ttl = duration(value).map_err(|problem| anyhow::anyhow!("has a ttl that {problem}"))?;
             ensure!(!ttl.is_zero(), "has a ttl of 0");
@@ -93,6 +92,8 @@ pub(super) fn progress_interval(given: &Given) -> Result<Setting<Duration>, Conf
 }
 
 /// Parses a duration of Go, such as `1h30m` or `0.5s`. A YAML file has a number of nanoseconds instead.
+///
+/// [`kv_client::period`] refuses forms that Go accepts, such as `.5s` and `1.5h30m`.
 fn duration(text: &str) -> anyhow::Result<Duration> {
     const PROBLEM: &str = "must be a duration, as in 30s or 1h30m";
     if let Ok(nanoseconds) = text.parse() {

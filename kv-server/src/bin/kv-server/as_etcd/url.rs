@@ -28,12 +28,16 @@ impl Url {
             // kops reads a backup with one member on such a peer URL. UDP needs a port, and any will do.
             Some(("unix", _)) => return Ok(Self::localhost(0)),
             Some(("unixs", _)) => return Ok(Self { is_tls: true, ..Self::localhost(0) }),
-            _ => bail!("has `{text}`, which must begin with http:// or https://"),
+            _ => bail!("has a URL that must begin with http:// or https://"),
         };
+        // It would become part of the host, which is logged and shown to clients.
+        if address.contains('@') {
+            bail!("has a URL that must not have a user or a password");
+        }
         let parts = address.trim_end_matches('/').rsplit_once(':').filter(|(host, _)| !host.is_empty());
         let url = parts
             .and_then(|(host, port)| Some(Self { is_tls, host: host.to_owned(), port: port.parse().ok()? }));
-        url.with_context(|| format!("has `{text}`, which must have a host and a port, and no path"))
+        url.context("has a URL that must have a host and a port, and no path")
     }
 
     /// Parses URLs with commas between them. There is at least one.

@@ -41,8 +41,7 @@ struct Pair {
 
 /// Reads the keys of a file.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Entry>> {
-    let text =
-        String::from_utf8(text_file::read(path, Content::Public)?).ok().context("is not UTF-8 text")?;
+    let text = text_file::read(path, Content::Public)?;
     let mut reader = Reader { parser: Parser::new_from_str(&text), anchors: BTreeMap::new() };
     let Some(root) = reader.node(0)? else { return Ok(Vec::new()) };
     let pairs = match &*root {

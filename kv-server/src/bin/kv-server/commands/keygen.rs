@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use rpc_core::driver::key_file;
+use rpc_core::driver::{key_file, text_file};
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, SharedKey};
 
@@ -90,9 +90,11 @@ fn read(file: &Path) -> Result<KeySet<SharedKey>, Exit> {
     if !is_stream(file) {
         return key_file::read_as(file).map_err(Exit::KeyFile);
     }
-    let mut text = String::new();
-    let read = std::io::stdin().take(INPUT_SIZE_MAX).read_to_string(&mut text);
+    let mut bytes = Vec::new();
+    let read = std::io::stdin().take(INPUT_SIZE_MAX).read_to_end(&mut bytes);
     read.map_err(|error| Exit::Fatal(format!("standard input cannot be read: {error}")))?;
+    let text = text_file::decode(&bytes, None)
+        .map_err(|error| Exit::Fatal(format!("standard input holds no key: {error}")))?;
     text.parse().map_err(|error| Exit::Fatal(format!("standard input holds no key: {error}")))
 }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::{self, Path};
 
 use anyhow::{Context as _, anyhow, bail};
+use kv_client::parser_error;
 use serde::Deserialize;
 use toml::{Spanned, Value};
 
@@ -34,8 +35,7 @@ impl fmt::Display for TextPosition {
 
 /// Reads all settings of the file. The error continues a sentence that begins with the file's name.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
-    let bytes = text_file::read(path, Content::Public)?;
-    let text = decode(&bytes)?;
+    let text = &text_file::read(path, Content::Public)?;
     let mut table: BTreeMap<Spanned<String>, Spanned<Value>> =
         toml::from_str(text).map_err(|error| anyhow!(syntax_error(text, &error)))?;
     refuse_settings_among_members(text)?;
@@ -108,20 +108,13 @@ fn beside(file: &Path, relative: &str) -> String {
 const RELATIVE_TO_FILE: &str = "relative_to_file";
 const EVIDENCE_DIR: &str = "evidence_dir";
 
-pub(super) fn decode(bytes: &[u8]) -> anyhow::Result<&str> {
-    std::str::from_utf8(bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-        anyhow!("is not UTF-8 text: line {line} has another encoding")
-    })
-}
-
+/// Describes an error by its position. It quotes nothing of the line, which may be a secret in the wrong file.
 pub(super) fn syntax_error(text: &str, error: &toml::de::Error) -> String {
-    let message = error.message().replace('\n', ", ");
-    let Some(span) = error.span() else { return format!("is not TOML: {message}") };
-    let line = text[..span.start].rsplit('\n').next().unwrap_or_default().len();
-    let line = text[span.start - line..].lines().next().unwrap_or_default();
-    let key = line.split_once('=').map(|(key, _)| format!(", key `{}`", key.trim())).unwrap_or_default();
-    format!("is not TOML: {}{key}: {message}", position(text, span))
+    let message = parser_error::without_value(error.message());
+    match error.span() {
+        Some(span) => format!("is not TOML: {}: {message}", position(text, span)),
+        None => format!("is not TOML: {message}"),
+    }
 }
 
 fn position(text: &str, span: Range<usize>) -> TextPosition {

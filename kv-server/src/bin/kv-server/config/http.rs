@@ -203,8 +203,7 @@ fn request_size(size: u64) -> anyhow::Result<usize> {
 }
 
 fn token(file: &Path) -> anyhow::Result<String> {
-    let text = String::from_utf8(text_file::read(file, Content::Secret)?);
-    let token = text.map(|text| text.trim().to_owned()).unwrap_or_default();
+    let token = text_file::read(file, Content::Secret)?.trim().to_owned();
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         bail!("must be a file with one word of visible ASCII characters");
     }
@@ -317,7 +316,7 @@ mod tests {
         assert!(load(&[anywhere, url, ("KV_HTTP_INSECURE", "true")]).unwrap().unwrap().tls.is_none());
 
         for (variables, expected) in [
-            (&[("KV_HTTP", "2379")][..], "`http` = `2379` (from KV_HTTP) must be IP:PORT"),
+            (&[("KV_HTTP", "2379")][..], "`http` (from KV_HTTP) must be IP:PORT"),
             (&[anywhere, ("KV_HTTP_INSECURE", "true")], "add one with --http-advertise"),
             (&[anywhere, url], "add --http-insecure if the network is trusted"),
             (&[anywhere, url, with_token], "is not loopback: use --http-tls-cert and --http-tls-key"),
@@ -326,10 +325,7 @@ mod tests {
                 &[("KV_HTTP", "127.0.0.1:2380,http://0.0.0.0:2379"), url, authority, certificate, key],
                 "has http://0.0.0.0:2379, which is not loopback",
             ),
-            (
-                &[("KV_HTTP_METRICS", "2381")],
-                "`http_metrics` = `2381` (from KV_HTTP_METRICS) must be IP:PORT",
-            ),
+            (&[("KV_HTTP_METRICS", "2381")], "`http_metrics` (from KV_HTTP_METRICS) must be IP:PORT"),
             (&[anywhere, url, key], "needs --http-tls-cert"),
             (&[anywhere, url, with_token, authority], "(from KV_HTTP_CLIENT_CA) needs --http-tls-cert"),
             (&[anywhere, url, certificate, key], "with --http-token-file or --http-client-ca"),
@@ -348,7 +344,7 @@ mod tests {
             (&[anywhere, url, certificate, ("KV_HTTP_TLS_KEY", &locked)], "has an encrypted key"),
             (
                 &[anywhere, url, certificate, ("KV_HTTP_TLS_KEY", "no-such-file")],
-                "`no-such-file` (from KV_HTTP_TLS_KEY) cannot",
+                "`http_tls_key` (from KV_HTTP_TLS_KEY) cannot",
             ),
         ] {
             let error = load(variables).map(|_| ()).unwrap_err();

@@ -50,7 +50,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<String> {
     let filter = directives.join(",");
     match filter.parse::<EnvFilter>() {
         Ok(_) => Ok(filter),
-        Err(error) => Err(anyhow!("is not a log filter ({error}), so `{DEFAULT}` is used")),
+        Err(_) => Err(anyhow!("is not a log filter, so `{DEFAULT}` is used")),
     }
 }
 
@@ -65,7 +65,7 @@ fn directive(text: &str) -> anyhow::Result<String> {
     let is_target = target.is_none() && level.split("::").next().is_some_and(|name| TARGETS.contains(&name));
     if level.parse::<LevelFilter>().is_err() && !is_target {
         let levels = "off, error, warn, info, debug, trace";
-        bail!("has the unknown level `{level}` (known are {levels}), so `{DEFAULT}` is used");
+        bail!("has an unknown level (known are {levels}), so `{DEFAULT}` is used");
     }
     Ok(target.map_or_else(|| level.to_owned(), |target| format!("{}={level}", target.trim())))
 }
@@ -100,7 +100,7 @@ mod tests {
         }
         for text in ["loud", "info,raft_node=loud", "warn,verbos"] {
             let problem = parse(text).unwrap_err().to_string();
-            assert!(problem.contains("has the unknown level `"), "{text}: {problem}");
+            assert!(problem.contains("has an unknown level"), "{text}: {problem}");
         }
     }
 }

@@ -87,7 +87,7 @@ mod tests {
             ("0", "kv-{}:7301", Some("16"), "(from --size) must be a whole number from 1 to 15"),
             ("15", "kv-{}:7301", Some("3"), "(from --id) must be below 15"),
             ("0", "{}=kv-{}:7301", Some("3"), "(from --members) must be a list without {}, or one HOST:PORT"),
-            ("0", "kv-{}", Some("3"), "(from --members) gives the address `kv-0`, which must be HOST:PORT"),
+            ("0", "kv-{}", Some("3"), "(from --members) gives an address that must be HOST:PORT"),
         ] {
             let message = load(id, members, size).unwrap_err();
             assert!(message.contains(expected), "{message:?} lacks {expected:?}");

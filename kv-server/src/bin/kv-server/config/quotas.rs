@@ -85,7 +85,7 @@ fn log(quotas: &[PrefixQuota]) {
 }
 
 fn read(path: &Path) -> anyhow::Result<Vec<PrefixQuota>> {
-    parse(file::decode(&text_file::read(path, Content::Public)?)?)
+    parse(&text_file::read(path, Content::Public)?)
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<PrefixQuota>> {

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
+use kv_client::settings_file::trim;
 
 use super::file::{self, TextPosition};
 use super::values::path_of;
-
-/// Character at the beginning of files from some editors. Values that were read from a file may have it.
-const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Text and source of each setting.
 #[derive(Debug, Default)]
@@ -36,7 +34,7 @@ impl Settings {
         // An empty variable counts as not set, because compose files pass variables on in this way.
         let variable = |name: &str| {
             let text = environment(&variable_name(name))?;
-            let text = text.trim_matches(|it: char| it.is_whitespace() || it == BYTE_ORDER_MARK);
+            let text = trim(&text);
             (!text.is_empty()).then(|| text.to_owned())
         };
         if let Some(path) = config.or_else(|| variable("config")) {
@@ -44,7 +42,7 @@ impl Settings {
             settings.read_file(&path, &known, environment("HOME").as_deref())?;
         }
         for (name, flag) in flags {
-            let given = flag.map(|text| (text.trim_start_matches(BYTE_ORDER_MARK).to_owned(), Origin::Flag));
+            let given = flag.map(|text| (text, Origin::Flag));
             let given = given.or_else(|| variable(name).map(|text| (text, Origin::Environment)));
             if let Some((text, origin)) = given {
                 let problem = problem_of_variable(&text).filter(|_| origin == Origin::Environment);
@@ -213,14 +211,22 @@ impl Label {
         Self { name: name.to_owned(), text: None, origin: None }
     }
 
-    /// Adds the text of the setting, and its source.
+    /// Adds the text of the setting, and its source. Without a source, the text must be the name of a file.
     pub(crate) fn with_text(self, text: &str, origin: Option<&str>) -> Self {
         Self { text: Some(text.to_owned()), origin: origin.map(str::to_owned), ..self }
     }
 
     /// Returns the error that the setting has this problem.
     pub(crate) fn error(&self, problem: &str) -> ConfigError {
-        ConfigError { label: self.clone(), problem: problem.to_owned() }
+        // The text may be a secret: a URL with a password, or a token in place of its file. So it is shown
+        // only if it names a file.
+        let file = self.text.clone().filter(|text| self.origin.is_none() || Path::new(text).exists());
+        ConfigError {
+            name: self.name.clone(),
+            file,
+            origin: self.origin.clone(),
+            problem: problem.to_owned(),
+        }
     }
 
     fn missing(&self) -> ConfigError {
@@ -233,7 +239,10 @@ impl Label {
 /// Error for a setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) struct ConfigError {
-    label: Label,
+    name: String,
+    /// File or directory that the setting names.
+    file: Option<String>,
+    origin: Option<String>,
     problem: String,
 }
 
@@ -245,11 +254,11 @@ impl ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "setting `{}`", self.label.name)?;
-        if let Some(text) = &self.label.text {
-            write!(f, " = `{text}`")?;
+        write!(f, "setting `{}`", self.name)?;
+        if let Some(file) = &self.file {
+            write!(f, " = `{file}`")?;
         }
-        if let Some(origin) = &self.label.origin {
+        if let Some(origin) = &self.origin {
             write!(f, " (from {origin})")?;
         }
         write!(f, " {}", self.problem)

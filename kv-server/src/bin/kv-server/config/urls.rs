@@ -22,15 +22,15 @@ impl ListenUrl {
     /// Parses a list of at least one address. The error contains `example`.
     pub(crate) fn parse_list(text: &str, example: &str) -> anyhow::Result<Vec<Self>> {
         let mut urls = Vec::new();
-        for item in items(text) {
+        for (number, item) in (1..).zip(items(text)) {
             let (is_tls, socket) = match item.split_once("://") {
                 None => (None, item),
                 Some(("http", socket)) => (Some(false), socket.trim_end_matches('/')),
                 Some(("https", socket)) => (Some(true), socket.trim_end_matches('/')),
-                Some((other, _)) => bail!("has the scheme `{other}`, which must be http or https"),
+                Some(_) => bail!("has a scheme that must be http or https"),
             };
             let socket = socket_address(socket, example).map_err(|problem| match text.contains(',') {
-                true => anyhow!("has `{item}`, which {problem}"),
+                true => anyhow!("has a mistake in address {number}, which {problem}"),
                 false => problem,
             })?;
             urls.push(Self { socket, is_tls });

@@ -49,9 +49,8 @@ pub(super) fn members(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
 fn member_list(text: &str) -> anyhow::Result<Vec<(u64, String)>> {
     let mut members = Vec::new();
     for member in text.split(',').map(str::trim).filter(|member| !member.is_empty()) {
-        let (id, address) =
-            member.split_once('=').with_context(|| format!("has `{member}`, which must be ID=HOST:PORT"))?;
-        let id = node_id(id).map_err(|problem| anyhow!("has the id `{id}`, which {problem}"))?;
+        let (id, address) = member.split_once('=').context("has a member that must be ID=HOST:PORT")?;
+        let id = node_id(id).map_err(|problem| anyhow!("has an id that {problem}"))?;
         if address.trim().contains(|it: char| it == ';' || it.is_whitespace()) {
             bail!("must have commas between the members");
         }
@@ -65,7 +64,7 @@ pub(super) fn check_members(listed: Vec<(u64, String)>) -> anyhow::Result<Vec<(u
     let mut members = BTreeMap::new();
     for (id, address) in listed {
         let address = member_address(&address)
-            .map_err(|problem| anyhow!("has the address `{address}` for node {id}, which {problem}"))?;
+            .map_err(|problem| anyhow!("has an address for node {id} that {problem}"))?;
         if members.values().any(|other| *other == address) {
             bail!("has the address `{address}` twice");
         }
@@ -229,7 +228,7 @@ pub(super) fn pattern(text: &str) -> anyhow::Result<Option<Pattern>> {
         bail!("must be a list without {{}}, or one HOST:PORT with one {{}}, as in kv-{{}}.kv:7301");
     }
     let first = pattern.address(0);
-    member_address(&first).map_err(|problem| anyhow!("gives the address `{first}`, which {problem}"))?;
+    member_address(&first).map_err(|problem| anyhow!("gives an address that {problem}"))?;
     Ok(Some(pattern))
 }
 

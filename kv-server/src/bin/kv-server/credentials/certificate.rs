@@ -31,9 +31,9 @@ impl Files {
     /// # Errors
     /// Fails if one of them cannot be read, or if a port cannot serve with them.
     pub(crate) fn read(&self) -> Result<Tls, TlsError> {
-        let certificate = text_file::read(&self.certificate, Content::Public)
+        let certificate = text_file::read_pem(&self.certificate, Content::Public)
             .map_err(|error| TlsError::Certificate(format!("{error:#}")))?;
-        let key = text_file::read(&self.key, self.key_content).map_err(|error| format!("{error:#}"));
+        let key = text_file::read_pem(&self.key, self.key_content).map_err(|error| format!("{error:#}"));
         let tls = Tls { certificate, key: key.clone().unwrap_or_default() };
         match (tls.check(), key) {
             // If the two files were exchanged, that is what the user must know.

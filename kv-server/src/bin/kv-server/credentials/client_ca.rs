@@ -31,7 +31,7 @@ impl ClientCa {
     /// Fails if it cannot be read or has no certificates. The text continues a sentence that begins with the
     /// name of the file.
     pub(crate) fn read(path: PathBuf) -> anyhow::Result<Self> {
-        let content = text_file::read(&path, Content::Public)?;
+        let content = text_file::read_pem(&path, Content::Public)?;
         let authorities = Arc::new(ClientAuthorities::new(&content).map_err(anyhow::Error::msg)?);
         Ok(Self { path, content, authorities, restrictions: Restrictions::default(), revocations: None })
     }
@@ -60,7 +60,7 @@ impl ClientCa {
                 // SIGHUP asks for a look at once.
                 let is_asked = clock.timeout(INTERVAL, hangup.recv()).await.is_ok();
                 // The file is small and local, so that this thread can read it.
-                let found = text_file::read(&path, Content::Public).map_err(|error| format!("{error:#}"));
+                let found = text_file::read_pem(&path, Content::Public).map_err(|error| format!("{error:#}"));
                 if found == last && !is_asked {
                     continue;
                 }
@@ -101,7 +101,7 @@ impl ClientCa {
 
 /// Reads a revocation list. The error continues a sentence that begins with the name of the file.
 pub(crate) fn read_revoked(file: &Path) -> Result<Revoked, String> {
-    let content = text_file::read(file, Content::Public).map_err(|error| format!("{error:#}"))?;
+    let content = text_file::read_pem(file, Content::Public).map_err(|error| format!("{error:#}"))?;
     Ok(Revoked::read(&content)?)
 }
 

@@ -8,12 +8,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use rpc_core::driver::text_file::{is_private, is_utf16};
+use rpc_core::driver::text_file::{decode, decode_pem, is_private};
 
 /// Maximum number of bytes read from a file.
 const SIZE_MAX: u64 = 1 << 20;
-/// UTF-8 form of the character that some editors write at the beginning.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Content of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +21,19 @@ pub(crate) enum Content {
     Secret,
 }
 
-/// Reads a file, without its byte-order mark. Refuses UTF-16, which its parser would call a wrong character.
-pub(crate) fn read(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
+/// Reads the text of a file.
+pub(crate) fn read(path: &Path, content: Content) -> anyhow::Result<String> {
+    let bytes = read_bytes(path, content)?;
+    Ok(decode(&bytes, None).context("cannot be read")?.into_owned())
+}
+
+/// Reads a file of certificates, keys or revocations.
+#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only the TCP ports have certificates"))]
+pub(crate) fn read_pem(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
+    read_bytes(path, content).map(decode_pem)
+}
+
+fn read_bytes(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
     let file = File::open(path).context("cannot be read")?;
     let metadata = file.metadata().context("cannot be read")?;
     if metadata.is_dir() {
@@ -38,12 +47,6 @@ pub(crate) fn read(path: &Path, content: Content) -> anyhow::Result<Vec<u8>> {
     file.take(SIZE_MAX + 1).read_to_end(&mut bytes).context("cannot be read")?;
     if bytes.len() as u64 > SIZE_MAX {
         bail!("is larger than {SIZE_MAX} bytes");
-    }
-    if is_utf16(&bytes) {
-        bail!("is UTF-16 text: save it as UTF-8");
-    }
-    if bytes.starts_with(BYTE_ORDER_MARK) {
-        bytes.drain(..BYTE_ORDER_MARK.len());
     }
     Ok(bytes)
 }
@@ -62,10 +65,11 @@ mod tests {
             fs::write(&path, bytes).unwrap();
             read(&path, Content::Public)
         };
-        for (saved, text) in [(&b""[..], &b""[..]), (b"a\r\n", b"a\r\n"), (b"\xef\xbb\xbfa", b"a")] {
-            assert_eq!(read_back(saved).unwrap(), text);
+        for saved in [&b"a\r\n"[..], b"\xef\xbb\xbfa\r\n", b"\xff\xfea\0\r\0\n\0"] {
+            assert_eq!(read_back(saved).unwrap(), "a\r\n");
         }
-        assert_eq!(read_back(b"a\0b\0").unwrap_err().to_string(), "is UTF-16 text: save it as UTF-8");
+        let invalid = format!("{:#}", read_back(b"\xe9").unwrap_err());
+        assert_eq!(invalid, "cannot be read: it is not valid UTF-8: save it as UTF-8");
         let endless = read(Path::new("/dev/zero"), Content::Public).unwrap_err().to_string();
         assert_eq!(endless, "is larger than 1048576 bytes");
         for content in [Content::Public, Content::Secret] {

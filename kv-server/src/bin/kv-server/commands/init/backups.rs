@@ -48,7 +48,7 @@ impl BackupArgs {
 }
 
 fn read_credentials(file: &Path) -> Result<String, Exit> {
-    let text = text_file::read(file, Content::Secret).and_then(|bytes| Ok(String::from_utf8(bytes)?));
+    let text = text_file::read(file, Content::Secret);
     text.map_err(|problem| Exit::Arguments(format!("--backup-credentials-file {problem:#}")))
 }
 

@@ -85,8 +85,7 @@ impl Folder {
         parse: impl FnOnce(&str) -> anyhow::Result<T>,
     ) -> Result<T, Exit> {
         let file = self.path.join(file);
-        let text = text_file::read(&file, content)
-            .and_then(|bytes| String::from_utf8(bytes).ok().context("is not UTF-8 text"));
+        let text = text_file::read(&file, content);
         text.and_then(|text| parse(&text)).map_err(|problem| refusal(&file, &format!("it {problem:#}")))
     }
 
@@ -119,7 +118,7 @@ impl Folder {
         if !self.path.join(TLS_NAMES).exists() {
             return Ok(Vec::new());
         }
-        let host = |name: &str| name.parse::<Host>().with_context(|| format!("has the name `{name}`"));
+        let host = |name: &str| name.parse::<Host>().context("has a wrong name");
         self.parse(Path::new(TLS_NAMES), Content::Public, |text| text.split_whitespace().map(host).collect())
     }
 

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow};
+use kv_client::parser_error;
 use serde::Deserialize;
 use toml::{Table, Value};
 
@@ -251,12 +252,12 @@ impl Found {
         }
 
         let settings: Settings = toml::from_str(text).map_err(|error| {
-            anyhow!("is not as `kv-server init` wrote it: {}", error.message().replace('\n', ", "))
+            anyhow!("is not as `kv-server init` wrote it: {}", parser_error::without_value(error.message()))
         })?;
         let mut own = None;
         let mut id_max = 0;
         for member in &settings.members {
-            let wrong = || format!("has the member `{member}`, which must be ID=HOST:PORT");
+            let wrong = || "has a member that must be ID=HOST:PORT";
             let (id, address) = member.split_once('=').with_context(wrong)?;
             let id: u16 = id.trim().parse().ok().with_context(wrong)?;
             id_max = id_max.max(id);

@@ -1,7 +1,7 @@
 //! Reports of `kv-server init`: what was written, and the commands to type next. These work exactly as printed.
 
+use std::env;
 use std::path::{self, Path, PathBuf};
-use std::{env, fs};
 
 use kv_client::settings_file;
 use kv_client::shell::quote;
@@ -9,6 +9,7 @@ use kv_client::shell::quote;
 use super::authority::Validity;
 use super::folder::{self, ADMIN, CLIENTS, Folder};
 use super::machine::{CLIENT_SETTINGS_FILE, Machine, SETTINGS_FILE};
+use crate::credentials::text_file::{self, Content};
 
 /// Folders that systems empty at a boot, or after some days.
 const TEMPORARY_FOLDERS: [&str; 4] = ["/tmp", "/var/tmp", "/run", "/dev/shm"];
@@ -160,7 +161,8 @@ fn start(folder: &Folder, machines: &[Machine]) -> String {
 
 /// Returns the folder for backups in the settings of `machine`, which may have inherited it from another one.
 fn backup_folder(folder: &Folder, machine: &Machine) -> Option<PathBuf> {
-    let text = fs::read_to_string(folder.path().join(&machine.folder).join(SETTINGS_FILE)).ok()?;
+    let file = folder.path().join(&machine.folder).join(SETTINGS_FILE);
+    let text = text_file::read(&file, Content::Public).ok()?;
     let settings: toml::Table = text.parse().ok()?;
     let target = PathBuf::from(settings.get("backup_to")?.as_str()?);
     target.is_absolute().then_some(target)

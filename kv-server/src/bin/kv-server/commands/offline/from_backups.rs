@@ -251,7 +251,7 @@ fn parse_until(text: Option<&str>, now_ms: u64) -> Result<Until, ConfigError> {
     match point::parse(text, now_ms) {
         Ok(Point::Revision(revision)) => Ok(Until::Revision(revision)),
         Ok(Point::TimeMs(time_ms)) => Ok(Until::TimeMs(time_ms)),
-        Err(problem) => Err(ConfigError::new("until", &format!("= `{text}` cannot be used: {problem}"))),
+        Err(problem) => Err(ConfigError::new("until", &format!("cannot be used: {problem}"))),
     }
 }
 

@@ -85,7 +85,10 @@ mod tests {
         for (parsed, expected) in [
             (for_clients("https://127.0.0.1:2379", false), "needs --http-tls-cert"),
             (for_clients("unix://kv.sock", false), "must be http or https"),
-            (for_clients("127.0.0.1:2379,node1:2379", false), "has `node1:2379`, which must be IP:PORT"),
+            (
+                for_clients("127.0.0.1:2379,node1:2379", false),
+                "has a mistake in address 2, which must be IP:PORT",
+            ),
             (for_clients("127.0.0.1:2379,http://127.0.0.1:2379", true), "overlaps"),
             (for_clients("0.0.0.0:2379,[::]:2379", false), "overlaps"),
             (for_clients(",", false), "at least one"),

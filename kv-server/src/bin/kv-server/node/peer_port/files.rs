@@ -128,7 +128,7 @@ fn read_pair(files: &Files, of_certificate: &'static str, of_key: &'static str) 
 
 fn read_authorities(file: &Path) -> Result<Vec<u8>, Unusable> {
     let unusable = |error| Unusable { flag: "peer-trusted-ca-file", problem: format!("{error:#}") };
-    text_file::read(file, Content::Public).map_err(unusable)
+    text_file::read_pem(file, Content::Public).map_err(unusable)
 }
 
 /// Time between two readings.
