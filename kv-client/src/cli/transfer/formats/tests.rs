@@ -144,7 +144,7 @@ fn a_mistake_names_its_line_and_cause() {
         ("-", "{\"a\":\"\\é\"}".into(), "line 1: invalid JSON: a string"),
         ("-", "{\"a\":".repeat(1_000), "more than 100 levels"),
         ("-", "a: 1\n---\nb: 2\n".into(), "line 3: a second document"),
-        ("-", "a: 1\nb: !vault x\n".into(), "line 2: the tag `!vault`"),
+        ("-", "a: 1\nb: !vault x\n".into(), "line 2: the tag is unknown"),
         ("-", "a: &a\n  b: *a\n".into(), "line 2: an alias is inside its own anchor"),
         ("a.yaml", "- ".repeat(1_000), "more than 100 levels"),
         ("-", "A='1\n2'\nB\n".into(), "line 3: expected NAME=value"),
@@ -170,6 +170,50 @@ fn a_mistake_names_its_line_and_cause() {
     for (name, file, expected) in table {
         let error = pairs(name, &file).unwrap_err();
         assert!(error.contains(expected), "{file}: {error}");
+    }
+}
+
+#[test]
+fn no_error_shows_a_value() {
+    for (name, file) in [
+        ("a.env", "A='x'SECRET'"),
+        ("a.env", "A=\"x\nB=\"SECRET\""),
+        ("a.env", "A=x${SECRET}"),
+        ("a.env", "A=${B:-SECRET}"),
+        ("a.env", "SECRET"),
+        ("a.yaml", "a: !SECRET"),
+        ("a.yaml", "a: !!SECRET"),
+        ("a.yaml", "a: *SECRET"),
+        ("a.yaml", "a: @SECRET"),
+        ("a.yaml", "a: [!SECRET, b]"),
+        ("a.yaml", "a: \"SECRET\\"),
+        ("a.yaml", "a: !!binary SECRET?"),
+        ("a.toml", "a = SECRET"),
+        ("a.toml", "a = \"\\SECRET\""),
+        ("a.json", "{\"a\": SECRET}"),
+        ("a.json", "{\"a\": \"x\"SECRET\"}"),
+        ("a.json", "{\"a\": \"\\SECRET\"}"),
+        ("a.json", "{\"a\": \"\\uD800\"}"),
+        ("a.properties", "a=\\uSECRET"),
+    ] {
+        let error = pairs(name, file).unwrap_err();
+        assert!(error.starts_with("line 1: "), "{file}: {error}");
+        assert!(!["SECRET", "@", "D800"].iter().any(|part| error.contains(part)), "{file}: {error}");
+    }
+}
+
+#[test]
+fn yaml_is_read_as_etcd_and_pyyaml_read_it() {
+    for (file, expected) in [
+        ("a: [\n  \"x\",\n  \"y\"\n]\n", "a=[\"x\",\"y\"]"),
+        ("a:\n  b: {\nc: 'x'\n}\n", "a/b/c=x"),
+        ("a:\n  b: \"x\ny\"\n", "a/b=x y"),
+        ("a: |\n  x", "a=x"),
+        ("a: !!str\n", "a="),
+        ("a: ! 'x'\n", "a=x"),
+        ("a: !!timestamp 2026-03-01\n", "a=2026-03-01"),
+    ] {
+        assert_eq!(pairs("a.yaml", file).unwrap(), [expected], "{file}");
     }
 }
 

@@ -7,11 +7,11 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput, Tag};
 use indicatif::HumanBytes;
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput, Tag};
 
 use super::budget::Budget;
-use super::content::{Content, Pair, quoted};
+use super::content::{Content, Pair};
 use super::documents::{self, Document};
 use super::json_parser::is_literal;
 use super::nesting::{Entry, Level};
@@ -30,12 +30,10 @@ pub(super) fn read(text: &str, chosen: &[usize], content: &mut Content) -> anyho
 
 /// Returns the documents that are not empty.
 fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Document<Rc<[Member<'a>]>>>> {
-    // Inside brackets, the parser may hold all tokens before it reports the first one.
-    let separators = text.bytes().filter(|byte| b",[{".contains(byte)).count();
-    budget.charge(separators.saturating_mul(TOKENS_MEMORY))?;
-
+    // As in libyaml, from which the readers of etcd and PyYAML descend.
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
     let mut loader = Loader {
-        parser: Parser::new_from_str(text),
+        parser: Parser::new_from_str_with_options(text, options),
         budget,
         line: 1,
         anchors: BTreeMap::new(),
@@ -45,8 +43,8 @@ fn documents_of<'a>(text: &'a str, budget: &mut Budget) -> anyhow::Result<Vec<Do
     let mut documents = Vec::new();
     loop {
         let Node { line, kind } = match loader.next()? {
-            Event::StreamEnd => return Ok(documents),
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => continue,
+            Event::StreamEnd { .. } => return Ok(documents),
+            Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => continue,
             event => loader.load(event, 0)?.node,
         };
         match kind {
@@ -81,18 +79,19 @@ struct Loaded<'a> {
 
 impl<'a> Loader<'a, '_> {
     fn next(&mut self) -> anyhow::Result<Event<'a>> {
-        match self.parser.next_event() {
-            Some(Ok((event, span))) => {
-                self.line = span.start.line();
-                Ok(event)
+        let next = self.parser.next_event().context("invalid YAML: it ends early")?;
+        let (event, span) = next.map_err(|error| {
+            let line = error.marker().line();
+            match error.kind() {
+                // The parser's message would show the character, which may be part of a password.
+                ErrorKind::UnexpectedCharacter { .. } => {
+                    anyhow!("line {line}: invalid YAML: unexpected character; put the value in quotes")
+                }
+                kind => anyhow!("line {line}: invalid YAML: {kind}"),
             }
-            Some(Err(error)) => {
-                // Maven replaces `@name@` in Spring's files before they are read.
-                let advice = if error.info().contains('@') { "; put the value in quotes" } else { "" };
-                Err(anyhow!("line {}: invalid YAML: {}{advice}", error.marker().line(), error.info()))
-            }
-            None => Ok(Event::StreamEnd),
-        }
+        })?;
+        self.line = span.start.line();
+        Ok(event)
     }
 
     /// Loads the node that begins with `event`.
@@ -101,19 +100,19 @@ impl<'a> Loader<'a, '_> {
         ensure!(depth <= DEPTH_MAX, "line {line}: more than {DEPTH_MAX} levels are nested");
         self.budget.charge(NODE_MEMORY)?;
         let (anchor, loaded) = match event {
-            Event::Alias(anchor) => return self.alias(anchor, depth),
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Alias { anchor_id, .. } => return self.alias(anchor_id, depth),
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.budget.charge(text.len())?;
                 let size = NODE_SIZE + text.len();
                 let kind = scalar(text, style, self.standard(tag.as_deref())?);
                 let kind = kind.with_context(|| format!("line {line}: the binary value is not base 64"))?;
                 (anchor, Loaded { node: Node { line, kind }, size, height: 0 })
             }
-            Event::SequenceStart(anchor, tag) => {
+            Event::SequenceStart { anchor_id: anchor, tag, .. } => {
                 self.standard(tag.as_deref())?;
                 (anchor, self.list(depth)?)
             }
-            Event::MappingStart(anchor, tag) => {
+            Event::MappingStart { anchor_id: anchor, tag, .. } => {
                 self.standard(tag.as_deref())?;
                 (anchor, self.map(depth)?)
             }
@@ -121,6 +120,7 @@ impl<'a> Loader<'a, '_> {
         };
         // The parser numbers anchors from 1.
         if anchor != 0 {
+            self.budget.charge(ANCHOR_MEMORY)?;
             self.anchors.insert(anchor, loaded.clone());
         }
         Ok(loaded)
@@ -148,7 +148,7 @@ impl<'a> Loader<'a, '_> {
         let mut nodes = Vec::new();
         loop {
             match self.next()? {
-                Event::SequenceEnd => break,
+                Event::SequenceEnd { .. } => break,
                 event => nodes.push(list.count(self.load(event, depth + 1)?)),
             }
         }
@@ -162,19 +162,19 @@ impl<'a> Loader<'a, '_> {
         let mut merged = Vec::new();
         loop {
             let event = self.next()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
             let line = self.line;
             // YAML reads such an indentation as part of the name, which moves the key out of its mapping.
-            if let Event::Scalar(name, ScalarStyle::Plain, ..) = &event
+            if let Event::Scalar { value: name, style: ScalarStyle::Plain { .. }, .. } = &event
                 && let Some(Artifact::Space(_)) = name.chars().next().and_then(Artifact::of)
             {
                 bail!("line {line}: indent with plain spaces, or put the name in quotes");
             }
-            let is_merge = matches!(&event, Event::Scalar(name, ScalarStyle::Plain, ..) if name == "<<");
+            let is_merge = matches!(&event, Event::Scalar { value: name, style: ScalarStyle::Plain { .. }, .. } if name == "<<");
             // As a name, `null` is a word like any other.
-            let word = if let Event::Scalar(word, ..) = &event { Some(word.clone()) } else { None };
+            let word = if let Event::Scalar { value: word, .. } = &event { Some(word.clone()) } else { None };
             let name = match map.count(self.load(event, depth + 1)?).kind {
                 Kind::Text(name) | Kind::Literal(name) => Some(name),
                 Kind::Null => word,
@@ -197,14 +197,19 @@ impl<'a> Loader<'a, '_> {
     }
 
     /// Returns the name of a standard tag, such as `str`. Other tags ask a program to compute or decrypt the value.
-    fn standard<'t>(&self, tag: Option<&'t Tag>) -> anyhow::Result<Option<&'t str>> {
-        match tag {
-            None => Ok(None),
-            Some(tag) if tag.is_yaml_core_schema() => Ok(Some(&tag.suffix)),
-            Some(tag) => bail!(
-                "line {}: the tag {} is unknown; if it is part of the value, put the value in quotes",
-                self.line,
-                quoted(tag.to_string())
+    fn standard(&self, tag: Option<&Tag>) -> anyhow::Result<Option<&'static str>> {
+        let Some(tag) = tag else { return Ok(None) };
+        // A lone `!` only turns off the guessing of types.
+        if tag.parts() == ("", "!") {
+            return Ok(Some("str"));
+        }
+        let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
+        match STANDARD_TAGS.into_iter().find(|standard| name.as_deref() == Some(standard)) {
+            Some(standard) => Ok(Some(standard)),
+            // The message does not name the tag, which may be a password that begins with `!`.
+            None => bail!(
+                "line {}: the tag is unknown; if the `!` is part of the value, put the value in quotes",
+                self.line
             ),
         }
     }
@@ -229,7 +234,7 @@ fn scalar<'a>(text: Cow<'a, str>, style: ScalarStyle, tag: Option<&str>) -> Opti
         let text: String = text.split_whitespace().collect();
         return Some(Kind::Binary(from_base64(&text).ok()?.into()));
     }
-    let is_typed = style == ScalarStyle::Plain && tag != Some("str");
+    let is_typed = matches!(style, ScalarStyle::Plain { .. }) && tag != Some("str");
     Some(match text.as_ref() {
         "" | "~" | "null" | "Null" | "NULL" if is_typed => Kind::Null,
         word if is_typed && is_literal(word) => Kind::Literal(text),
@@ -302,14 +307,30 @@ fn spelled(text: &str) -> Cow<'_, str> {
     spelled.into()
 }
 
+const STANDARD_TAGS: [&str; 13] = [
+    "binary",
+    "bool",
+    "float",
+    "int",
+    "map",
+    "merge",
+    "null",
+    "omap",
+    "pairs",
+    "seq",
+    "set",
+    "str",
+    "timestamp",
+];
 const TYPED_WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
 /// YAML limits a name without `?` to 1,024 characters.
 const IMPLICIT_NAME_SIZE_MAX: usize = 1_000;
 /// Bytes that a node counts besides its text.
 const NODE_SIZE: usize = 32;
-/// Memory of a node besides its text, and that of the parser's tokens for an item in brackets.
+/// Memory of a node besides its text.
 const NODE_MEMORY: usize = 192;
-const TOKENS_MEMORY: usize = 768;
+/// Memory of an anchor, in our table and in the parser's.
+const ANCHOR_MEMORY: usize = 384;
 /// Aliases may expand to this many bytes, or to [`ALIASED_SIZE_FACTOR`] times the size of the file if that is more.
 const ALIASED_SIZE_MIN: usize = 16 << 20;
 const ALIASED_SIZE_FACTOR: usize = 20;

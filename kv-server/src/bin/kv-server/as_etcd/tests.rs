@@ -345,6 +345,22 @@ fn a_file_replaces_flags_and_variables() {
 }
 
 #[test]
+fn a_file_is_read_as_etcd_reads_it() {
+    let folder = Folder::new();
+    let anchors = "a: &a {data-dir: DIR/a}\nb: &b {data-dir: DIR/b}\n";
+    for (text, data) in [
+        ("own: [\n  \"x\"\n]\ndata-dir: \"DIR/x\ny\"", "x y"),
+        ("data-dir: |\n  DIR/x", "x"),
+        ("data-dir: DIR/x\n<<: [*a, *b]", "a"),
+        ("<<: *a\ndata-dir: DIR/x\ndata-dir: DIR/y", "y"),
+    ] {
+        folder.write("etcd.yml", &format!("{anchors}{text}"));
+        let config = folder.plan("--config-file DIR/etcd.yml").unwrap().config;
+        assert_eq!(config.data, folder.path().join(data), "{text}");
+    }
+}
+
+#[test]
 fn a_mistake_in_a_file_has_its_line() {
     let folder = Folder::new();
     for (text, expected) in [
@@ -357,7 +373,7 @@ fn a_mistake_in_a_file_has_its_line() {
         ("name: a\n  b: c", "is not YAML: line 2"),
         ("name: {a: b}", "a list of values for `name` in line 1"),
         ("peer-transport-security: true", "under `peer-transport-security` in line 1"),
-        ("a: &a {b: c}\n<<: *a", "has a merge (`<<`) in line 2"),
+        ("a: &a b\n<<: *a", "a mapping after `<<` in line 2"),
         ("ETCD_NAME=a", "must have keys with values"),
         (&"- ".repeat(100), "is nested too deeply"),
     ] {

@@ -2,18 +2,20 @@
 //!
 //! Errors continue a sentence that begins with the name of the file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
 use anyhow::{Context as _, anyhow, bail};
-use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use granit_parser::{ErrorKind, Event, Parser, ScalarStyle, StrInput};
 
 use super::table;
 use crate::credentials::text_file::{self, Content};
 
 /// Maximum depth of lists and mappings. etcd's file needs 3.
 const DEPTH_MAX: usize = 16;
+/// Maximum number of keys that all merges (`<<`) of a file may copy.
+const MERGED_KEYS_MAX: usize = 10_000;
 
 /// Key with a value.
 pub(super) struct Entry {
@@ -33,8 +35,9 @@ enum Node {
     Mapping(Vec<Pair>),
 }
 
+#[derive(Clone)]
 struct Pair {
-    key: String,
+    key: Rc<str>,
     value: Rc<Node>,
     line: usize,
 }
@@ -42,7 +45,10 @@ struct Pair {
 /// Reads the keys of a file.
 pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Entry>> {
     let text = text_file::read(path, Content::Public)?;
-    let mut reader = Reader { parser: Parser::new_from_str(&text), anchors: BTreeMap::new() };
+    // As in libyaml, from which etcd's reader descends.
+    let options = granit_parser::options! { block_scalar_eof_without_line_feed: true };
+    let parser = Parser::new_from_str_with_options(&text, options);
+    let mut reader = Reader { parser, anchors: BTreeMap::new(), merged_count: 0 };
     let Some(root) = reader.node(0)? else { return Ok(Vec::new()) };
     let pairs = match &*root {
         Node::Mapping(pairs) => pairs,
@@ -60,7 +66,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Entry>> {
             }
             (Node::Text(text), Some(_)) if text.is_empty() => {}
             (_, Some(_)) => bail!("must have keys with values under `{}` in line {}", pair.key, pair.line),
-            (_, None) => entries.push(entry(pair.key.clone(), pair.key.clone(), pair)?),
+            (_, None) => entries.push(entry(pair.key.to_string(), pair.key.to_string(), pair)?),
         }
     }
     Ok(entries)
@@ -107,16 +113,24 @@ fn entry(key: String, flag: String, pair: &Pair) -> anyhow::Result<Entry> {
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: BTreeMap<usize, Rc<Node>>,
+    /// Number of keys that merges have copied.
+    merged_count: usize,
 }
 
 impl<'a> Reader<'a> {
     /// Returns the next event, and its line.
     fn event(&mut self) -> anyhow::Result<(Event<'a>, usize)> {
-        match self.parser.next() {
-            Some(Ok((event, span))) => Ok((event, span.start.line())),
-            Some(Err(error)) => Err(anyhow!("is not YAML: line {}: {}", error.marker().line(), error.info())),
-            None => Ok((Event::StreamEnd, 0)),
-        }
+        let (event, span) = self.parser.next().context("is not YAML: it ends early")?.map_err(|error| {
+            let line = error.marker().line();
+            match error.kind() {
+                // The parser's message would show the character, which may be part of a secret.
+                ErrorKind::UnexpectedCharacter { .. } => {
+                    anyhow!("is not YAML: line {line}: unexpected character")
+                }
+                kind => anyhow!("is not YAML: line {line}: {kind}"),
+            }
+        })?;
+        Ok((event, span.start.line()))
     }
 
     /// Reads the next value. Returns `None` at the end of the list, mapping or file around it.
@@ -126,47 +140,71 @@ impl<'a> Reader<'a> {
             bail!("is nested too deeply in line {line}");
         }
         let (node, anchor) = match event {
-            Event::Nothing | Event::StreamStart | Event::DocumentStart(_) => return self.node(depth),
-            Event::SequenceEnd | Event::MappingEnd | Event::DocumentEnd | Event::StreamEnd => {
-                return Ok(None);
-            }
-            Event::Alias(anchor) => {
-                let node = self.anchors.get(&anchor).cloned();
+            Event::StreamStart { .. } | Event::DocumentStart { .. } => return self.node(depth),
+            Event::Alias { anchor_id, .. } => {
+                let node = self.anchors.get(&anchor_id).cloned();
                 return node.map(Some).with_context(|| format!("has an alias of itself in line {line}"));
             }
-            Event::Scalar(text, style, anchor, _) => {
-                let is_null = style == ScalarStyle::Plain && matches!(&*text, "~" | "null" | "Null" | "NULL");
-                (Node::Text(if is_null { String::new() } else { text.into_owned() }), anchor)
+            Event::Scalar { value, style, anchor_id, .. } => {
+                let is_null = matches!(style, ScalarStyle::Plain { .. })
+                    && matches!(&*value, "~" | "null" | "Null" | "NULL");
+                (Node::Text(if is_null { String::new() } else { value.into_owned() }), anchor_id)
             }
-            Event::SequenceStart(anchor, _) => {
+            Event::SequenceStart { anchor_id, .. } => {
                 let mut items = Vec::new();
                 while let Some(item) = self.node(depth + 1)? {
                     items.push(item);
                 }
-                (Node::List(items), anchor)
+                (Node::List(items), anchor_id)
             }
-            Event::MappingStart(anchor, _) => (Node::Mapping(self.pairs(depth + 1)?), anchor),
+            Event::MappingStart { anchor_id, .. } => (Node::Mapping(self.pairs(depth + 1)?), anchor_id),
+            Event::SequenceEnd { .. } | Event::StreamEnd { .. } => return Ok(None),
+            _ => bail!("has no value in line {line}"),
         };
         let node = Rc::new(node);
         self.anchors.insert(anchor, Rc::clone(&node));
         Ok(Some(node))
     }
 
-    /// Reads the rest of a mapping.
+    /// Reads the rest of a mapping. As in etcd, the last value of a key counts.
     fn pairs(&mut self, depth: usize) -> anyhow::Result<Vec<Pair>> {
         let mut pairs = Vec::new();
         loop {
             let (key, line) = match self.event()? {
-                (Event::MappingEnd, _) => return Ok(pairs),
-                // To pass over a merge would drop settings, such as those of TLS.
-                (Event::Scalar(key, ..), line) if key == "<<" => {
-                    bail!("has a merge (`<<`) in line {line}: write the keys out")
-                }
-                (Event::Scalar(key, ..), line) => (key.into_owned(), line),
+                (Event::MappingEnd { .. }, _) => break,
+                (Event::Scalar { value, .. }, line) => (value, line),
                 (_, line) => bail!("has a key that is not a word in line {line}"),
             };
             let value = self.node(depth)?.with_context(|| format!("has no value in line {line}"))?;
-            pairs.push(Pair { key, value, line });
+            if key == "<<" {
+                self.merge(&value, line, &mut pairs)?;
+            } else {
+                pairs.push(Pair { key: key.into(), value, line });
+            }
         }
+
+        let mut keys = BTreeSet::new();
+        pairs.reverse();
+        pairs.retain(|pair| keys.insert(Rc::clone(&pair.key)));
+        pairs.reverse();
+        Ok(pairs)
+    }
+
+    /// Adds the keys of the mappings after `<<`. As in etcd, they override the keys above them, and the first
+    /// mapping of a list wins.
+    fn merge(&mut self, value: &Rc<Node>, line: usize, pairs: &mut Vec<Pair>) -> anyhow::Result<()> {
+        let mappings =
+            if let Node::List(items) = &**value { &items[..] } else { std::slice::from_ref(value) };
+        for mapping in mappings.iter().rev() {
+            let Node::Mapping(others) = &**mapping else {
+                bail!("must have a mapping after `<<` in line {line}");
+            };
+            self.merged_count += others.len();
+            if self.merged_count > MERGED_KEYS_MAX {
+                bail!("merges more than {MERGED_KEYS_MAX} keys with `<<` in line {line}");
+            }
+            pairs.extend_from_slice(others);
+        }
+        Ok(())
     }
 }
