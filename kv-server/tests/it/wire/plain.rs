@@ -191,10 +191,10 @@ fn bad_requests_get_one_sentence_and_have_no_effect() {
         for (method, path, status, part) in [
             ("PUT", "/kv/", 400, "the key is empty"),
             ("PUT", "/kv/a?tll=5s", 400, "`tll` is not a parameter"),
-            ("PUT", "/kv/a?ttl=5x", 400, "`ttl=5x`"),
+            ("PUT", "/kv/a?ttl=5x", 400, "`ttl`: a time is"),
             ("PUT", "/kv/a?ttl=1ms", 403, "a lease lives for"),
             ("PUT", &long, 413, "the key of 5000 bytes"),
-            ("GET", "/kv/a?rev=x", 400, "`rev=x`"),
+            ("GET", "/kv/a?rev=x", 400, "`rev`: a revision is"),
             ("GET", "/kv/a?rev=99", 400, "revision 99 does not exist yet"),
             ("GET", "/kv", 404, "does not serve /kv"),
             ("GET", "/kv/a?stale=", 400, "`stale`: give true or false"),
