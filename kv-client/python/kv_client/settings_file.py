@@ -3,13 +3,21 @@
 from __future__ import annotations
 
 import os
+import re
+import sys
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
-from . import flat_toml, text_file
+from . import text_file
 from .environment import read_variable
 from .nodes import Endpoint, to_endpoints
 from .timeouts import parse_timeout
+
+if sys.version_info >= (3, 11):
+    import tomllib
+else:
+    import tomli as tomllib
 
 SYSTEM_FILE = Path("/etc/kv/client.toml")
 SIZE_MAX = 1 << 20  # bytes
@@ -70,12 +78,24 @@ def read(path: Path) -> SettingsFile:
     try:
         if len(content) > SIZE_MAX:
             raise ValueError(f"it has more than {SIZE_MAX} bytes")
-        return _settings(path, flat_toml.parse(text_file.decode(content)))
+        return _settings(path, _parse(text_file.decode(content)))
     except ValueError as error:
         raise ValueError(f"settings file {path}: {error}") from None
 
 
-def _settings(path: Path, values: dict[str, str | list[str]]) -> SettingsFile:
+def _parse(text: str) -> dict[str, Any]:
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        # Only the place is taken, because the message may quote the file.
+        place = re.search(r"\(at line (\d+), column \d+\)$", str(error))
+        line = place[1] if place else len(text.splitlines())
+        raise ValueError(f"line {line} is not valid TOML: write each setting once, as key = 'value'") from None
+    except RecursionError:
+        raise ValueError("its lists or tables are nested too deep") from None
+
+
+def _settings(path: Path, values: dict[str, Any]) -> SettingsFile:
     endpoints: list[Endpoint] | None = None
     key_file: Path | None = None
     timeout: float | None = None
@@ -83,10 +103,12 @@ def _settings(path: Path, values: dict[str, str | list[str]]) -> SettingsFile:
         if key not in KEYS:
             raise ValueError(f"`{key}` is not a setting, which are {', '.join(KEYS)}")
         try:
-            if key == "endpoints":
-                endpoints = to_endpoints(value if isinstance(value, str) else ",".join(value))
+            if key == "endpoints" and isinstance(value, list) and all(isinstance(it, str) for it in value):
+                endpoints = to_endpoints(",".join(value))
             elif not isinstance(value, str):
-                raise ValueError("it must be a string, not a list")
+                raise ValueError("it must be a string in quotes")
+            elif key == "endpoints":
+                endpoints = to_endpoints(value)
             elif key == "key_file":
                 key_file = _beside(path, value.strip())
             elif key == "timeout":

@@ -9,7 +9,7 @@ import unittest
 from pathlib import Path
 from unittest import mock
 
-from kv_client import Client, Unavailable, flat_toml, settings, settings_file
+from kv_client import Client, Unavailable, settings, settings_file
 from kv_client.timeouts import parse_timeout
 
 from .cluster import PROGRAMS, Cluster, free_ports
@@ -103,16 +103,18 @@ class Files(unittest.TestCase):
     def test_a_mistake_names_the_file_and_the_setting(self) -> None:
         table = [
             ('endpoint = "127.0.0.1:1"', "`endpoint` is not a setting, which are endpoints, key_file"),
-            ("\ntimeout = 5", "line 2: a value must be a string in quotes"),
+            ("\ntimeout = 5", "`timeout`: it must be a string in quotes"),
             ('timeout = "5 minutes"', "`timeout`: timeout must be a number and ms"),
             ('timeout = "0s"', "`timeout`: timeout must be more than 0"),
             ("endpoints = []", "`endpoints`: endpoints is empty"),
-            ('endpoints = ["a:1" "b:1"]', "line 1: a value must be a string in quotes"),
+            ('endpoints = ["a:1" "b:1"]', "line 1 is not valid TOML"),
+            ("endpoints = [7301]", "`endpoints`: it must be a string in quotes"),
+            ("endpoints = " + "[" * 100_000, "its lists or tables are nested too deep"),
             ('key_file = ["a"]', "`key_file`: it must be a string"),
-            (r'key_file = "C:\keys"', "line 1: TOML has no such escape"),
+            (r'key_file = "C:\keys"', "line 1 is not valid TOML"),
             ('output = "xml"', '`output`: it must be "simple" or "json"'),
-            ("[client]", 'line 1: a setting is written as key = "value"'),
-            ('timeout = "1s"\ntimeout = "2s"', "line 2: `timeout` is set twice"),
+            ("[client]", "`client` is not a setting"),
+            ('timeout = "1s"\ntimeout = "2s"', "line 2 is not valid TOML"),
         ]
         for text, said in table:
             path = self.write("etc/client.toml", text)
@@ -149,17 +151,6 @@ class Files(unittest.TestCase):
 
 
 class Texts(unittest.TestCase):
-    def test_strings_and_lists_are_those_of_toml(self) -> None:
-        text = r"""
-            a = "#\"\\\u00e4\U0001F600" # "comment"
-            "b"='C:\keys'
-            c = [ # "first"
-              'x,]' , "",
-            ]
-            d = []
-        """
-        self.assertEqual(flat_toml.parse(text), {"a": '#"\\ä😀', "b": "C:\\keys", "c": ["x,]", ""], "d": []})
-
     def test_durations_are_those_of_the_command(self) -> None:
         table = {"500ms": 0.5, "1.5s": 1.5, "30": 30, "1m 5ms": 60.005, "1h30m": 5400, "1d": 86_400}
         for text, seconds in table.items():

@@ -1,22 +1,37 @@
-"""CBOR as bodies use it (RFC 8949; section 9.2 of the protocol).
+"""CBOR as bodies use it (RFC 8949; section 9.2 of the protocol). This module narrows cbor2 to that subset.
 
 Written: integers of any size, floats, byte strings, texts, truth, null, lists and maps, each in its shortest form.
-Read: every well-formed item; tags other than those of big integers are skipped, unless the caller takes them.
+Maps keep their order. Digests cover these bytes, so they must never change.
+Read: every well-formed item. Tags other than those of big integers are skipped, unless the caller takes them.
 """
 
 from __future__ import annotations
 
+import contextlib
+import io
+import math
 import struct
+import sys
 from dataclasses import dataclass
 from typing import Any, Callable, Optional
 
+import cbor2
+
+if sys.version_info >= (3, 10):
+    from cbor2 import CBORDecoder
+else:
+    from .cbor2_5 import CBORDecoder
+
 DEPTH_MAX = 64
-FLOATS = {25: (">e", 2), 26: (">f", 4), 27: (">d", 8)}
-SIMPLE = {20: False, 21: True, 22: None, 23: None}
-BREAK = object()
+POSITIVE_BIGNUM, NEGATIVE_BIGNUM = 2, 3  # tags
+SHORT_FLOATS = {b"\xf9": ">e", b"\xfa": ">f"}  # head and layout
+SCALARS = frozenset({type(None), bool, int, bytes, str})
+"""The types that need no change in either direction."""
 
 Untag = Optional[Callable[[int, Any], Any]]
-"""Gives the value for a tag and its item."""
+"""Gives the value for a tag and its item. May raise ValueError."""
+Convert = Optional[Callable[[Any], Any]]
+"""Gives for a value of another type one that can be written."""
 
 
 @dataclass(frozen=True)
@@ -27,18 +42,13 @@ class Tagged:
     item: Any
 
 
-def write(value: Any, other: Optional[Callable[[Any], Any]] = None) -> bytes:
-    """One item. `other` gives for each value of another type one that can be written."""
-    out: list[bytes] = []
-    _write(value, other, out)
-    return b"".join(out)
+def write(value: Any, other: Convert = None) -> bytes:
+    """Returns one item. Raises TypeError for a value of another type, unless `other` converts it."""
+    return cbor2.dumps(_writable(value, other), default=_write_encoded)
 
 
 def read(data: bytes, untag: Untag = None) -> Any:
-    """One item and nothing after it.
-
-    Raises ValueError for anything else.
-    """
+    """Reads one item. Raises ValueError for anything else, also for bytes after it."""
     value, end = read_at(data, 0, untag)
     if end != len(data):
         raise ValueError("bytes after the item")
@@ -46,126 +56,96 @@ def read(data: bytes, untag: Untag = None) -> Any:
 
 
 def read_at(data: bytes, at: int, untag: Untag = None) -> tuple[Any, int]:
-    """The item that begins at `at`, and where it ends."""
+    """Returns the item that begins at `at`, and where it ends."""
+    stream = io.BytesIO(data)
+    stream.seek(at)
+    tags = _TagDecoders(untag)
     try:
-        value, end = _read(data, at, 0, untag)
-    except (IndexError, TypeError, struct.error) as error:  # TypeError: a key of a map that is a list or a map
-        raise ValueError("not one item of CBOR") from error
-    if value is BREAK or end > len(data):
-        raise ValueError("not one item of CBOR")
-    return value, end
+        value = CBORDecoder(stream, semantic_decoders=tags, max_depth=DEPTH_MAX).decode()
+    except Exception as error:  # noqa: BLE001 Its type depends on the release, and its text may quote the data.
+        why = f"an item nested deeper than {DEPTH_MAX}" if "nesting depth" in str(error) else "not one item of CBOR"
+        raise tags.refusal or ValueError(why) from None
+    return _plain(value), stream.tell()
 
 
-def _head(major: int, number: int) -> bytes:
-    if number < 24:
-        return bytes((major << 5 | number,))
-    for code, size in ((24, 1), (25, 2), (26, 4), (27, 8)):
-        if number < 1 << 8 * size:
-            return bytes((major << 5 | code,)) + number.to_bytes(size, "big")
-    raise ValueError("a number is above 64 bits")
+class _Encoded:
+    """An item that is written as it is."""
+
+    def __init__(self, data: bytes) -> None:
+        self.data = data
 
 
-def _write(value: Any, other: Optional[Callable[[Any], Any]], out: list[bytes]) -> None:
-    if value is None:
-        out.append(b"\xf6")
-    elif value is True or value is False:
-        out.append(b"\xf5" if value else b"\xf4")
-    elif isinstance(value, int):
-        major, number = (0, value) if value >= 0 else (1, -1 - value)
-        if number >> 64:
-            digits = number.to_bytes((number.bit_length() + 7) // 8, "big")
-            out.append(bytes((0xC2 + major,)) + _head(2, len(digits)) + digits)
-        else:
-            out.append(_head(major, number))
-    elif isinstance(value, float):
-        out.append(_float(value))
-    elif isinstance(value, bytes):
-        out += _head(2, len(value)), value
-    elif isinstance(value, str):
-        text = value.encode()
-        out += _head(3, len(text)), text
-    elif isinstance(value, (list, tuple)):
-        out.append(_head(4, len(value)))
-        for item in value:
-            _write(item, other, out)
-    elif isinstance(value, dict):
-        out.append(_head(5, len(value)))
-        for key, item in value.items():
-            _write(key, other, out)
-            _write(item, other, out)
-    elif isinstance(value, Tagged):
-        out.append(_head(6, value.tag))
-        _write(value.item, other, out)
-    elif other:
-        _write(other(value), other, out)
-    else:
-        raise TypeError(f"a {type(value).__name__} cannot be encoded")
+def _write_encoded(encoder: cbor2.CBOREncoder, encoded: _Encoded) -> None:
+    encoder.write(encoded.data)
 
 
-def _float(value: float) -> bytes:
-    for code, (layout, _) in FLOATS.items():
+def _writable(value: Any, other: Convert) -> Any:
+    """Keeps from cbor2 the many types for which it has tags of its own, such as sets and dates."""
+    if isinstance(value, dict):
+        return {
+            key if type(key) in SCALARS else _Encoded(write(key, other)): (
+                item if type(item) in SCALARS else _writable(item, other)
+            )
+            for key, item in value.items()
+        }
+    if isinstance(value, (list, tuple)):
+        return [item if type(item) in SCALARS else _writable(item, other) for item in value]
+    if value is None or isinstance(value, (int, bytes, str)):
+        return value
+    if isinstance(value, float):
+        return _Encoded(_shortest_float(value))
+    if isinstance(value, Tagged):
+        return cbor2.CBORTag(value.tag, _Encoded(write(value.item, other)))
+    if other:
+        return _writable(other(value), other)
+    raise TypeError(f"a {type(value).__name__} cannot be encoded")
+
+
+def _shortest_float(value: float) -> bytes:
+    """cbor2 shortens floats only in its canonical mode, and not in the same way in every release."""
+    for head, layout in SHORT_FLOATS.items():
+        with contextlib.suppress(OverflowError):
+            packed = struct.pack(layout, value)
+            if math.isnan(value) or struct.unpack(layout, packed)[0] == value:
+                return head + packed
+    return cbor2.dumps(float(value))
+
+
+class _TagDecoders(dict[int, Any]):
+    """Has a decoder for every tag. Those of cbor2 would compile regular expressions and follow references."""
+
+    def __init__(self, untag: Untag) -> None:
+        self._untag = untag
+        self.refusal: ValueError | None = None
+        """The error of `untag`, which cbor2 replaces with its own."""
+
+    def __missing__(self, tag: int) -> Callable[[Any, bool], Any]:
+        return lambda item, _is_key: self._decode(tag, item)
+
+    def _decode(self, tag: int, item: Any) -> Any:
+        if tag in (POSITIVE_BIGNUM, NEGATIVE_BIGNUM) and isinstance(item, bytes):
+            number = int.from_bytes(item, "big")
+            return number if tag == POSITIVE_BIGNUM else -1 - number
         try:
-            written = struct.pack(layout, value)
-        except OverflowError:
-            continue
-        if value != value or struct.unpack(layout, written)[0] == value:
-            break
-    return bytes((0xE0 | code,)) + written
+            return self._untag(tag, item) if self._untag else item
+        except ValueError as error:
+            self.refusal = error
+            raise
 
 
-def _read(data: bytes, at: int, depth: int, untag: Untag) -> tuple[Any, int]:
-    if depth > DEPTH_MAX:
-        raise ValueError(f"an item nested deeper than {DEPTH_MAX}")
-    major, info = data[at] >> 5, data[at] & 31
-    at += 1
-    if major == 7:
-        if info in FLOATS:
-            layout, size = FLOATS[info]
-            return struct.unpack_from(layout, data, at)[0], at + size
-        return (BREAK if info == 31 else SIMPLE[info]) if info in SIMPLE or info == 31 else _bad(), at
-    number: Optional[int] = info
-    if 24 <= info < 28:
-        size = 1 << info - 24
-        number, at = int.from_bytes(data[at : at + size], "big"), at + size
-    elif info == 31 and major in (2, 3, 4, 5):
-        number = None
-    elif info >= 28:
-        _bad()
-    if major == 0:
-        return number, at
-    if major == 1:
-        return -1 - (number or 0), at
-    if major == 6:
-        value, at = _read(data, at, depth + 1, untag)
-        if number in (2, 3) and isinstance(value, bytes):
-            value = int.from_bytes(value, "big")
-            return (value if number == 2 else -1 - value), at
-        return (untag(number or 0, value) if untag else value), at
-    if major in (2, 3) and number is not None:
-        end = at + number
-        if end > len(data):
-            _bad()
-        return (data[at:end] if major == 2 else data[at:end].decode()), end
-    items, at = _read_items(data, at, depth + 1, number if major != 5 or number is None else 2 * number, untag)
-    if major == 4:
-        return items, at
-    if major == 5:
-        return dict(zip(items[::2], items[1::2])), at
-    return (b"" if major == 2 else "").join(items), at
-
-
-def _read_items(data: bytes, at: int, depth: int, count: Optional[int], untag: Untag) -> tuple[list[Any], int]:
-    """So many items, or all up to a break."""
-    items: list[Any] = []
-    while count is None or len(items) < count:
-        value, at = _read(data, at, depth, untag)
-        if value is BREAK:
-            if count is None:
-                break
-            _bad()
-        items.append(value)
-    return items, at
-
-
-def _bad() -> Any:
-    raise ValueError("not one item of CBOR")
+def _plain(value: Any) -> Any:
+    """Turns `undefined` into `None`. Refuses other simple values, and keys that are lists or maps."""
+    kind = type(value)
+    if kind is dict:
+        if SCALARS.issuperset(map(type, value.values())) and SCALARS.issuperset(map(type, value)):
+            return value
+        return {_plain(key): _plain(item) for key, item in value.items()}
+    if kind in SCALARS:
+        return value
+    if kind is list:
+        return [_plain(item) for item in value]
+    if value is cbor2.undefined:
+        return None
+    if kind is tuple or "cbor2" in kind.__module__ or kind.__name__ == "frozendict":
+        raise ValueError("not one item of CBOR")
+    return value
