@@ -17,6 +17,7 @@ mod example;
 struct Ports {
     endpoints: Vec<SocketAddr>,
     http: Vec<String>,
+    pids: Vec<u32>,
 }
 
 fn fixture(nodes: &str, temporary: &Path) -> Command {
@@ -67,6 +68,22 @@ async fn a_fixture_prints_one_line_and_outlives_the_thread_that_started_it() {
     client.stop("TERM", &mut child).await;
     assert_eq!(output.next_line().await.unwrap(), None);
     assert!(is_empty(temporary.path()));
+}
+
+#[tokio::test]
+async fn a_test_can_kill_a_node_by_its_process_id() {
+    let client = Client::start();
+    let temporary = tempfile::tempdir().unwrap();
+    let mut child = fixture("3", temporary.path()).stderr(Stdio::null()).spawn().unwrap();
+    let mut output = lines(child.stdout.take());
+    let ports: Ports = serde_json::from_str(&client.line_with(&mut output, "").await).unwrap();
+    assert_eq!(ports.pids.len(), 3);
+
+    let killed = Command::new("kill").args(["-KILL", &ports.pids[2].to_string()]).status().await.unwrap();
+    assert!(killed.success());
+    client.eventually("the third node ends", async || UdpSocket::bind(ports.endpoints[2]).ok()).await;
+
+    client.stop("TERM", &mut child).await;
 }
 
 #[tokio::test]

@@ -149,9 +149,10 @@ async fn run_cluster(runtime: Runtime, args: DevArgs) -> Result<(), Exit> {
     let observer =
         readiness::peer(&runtime, security.clone()).map_err(|error| Exit::Fatal(format!("{error:#}")))?;
     let mut leaders = pin!(leader::report(&runtime, &addresses, &observer));
+    let pids: Vec<u32> = nodes.iter().flat_map(|node| &node.process).map(|process| process.pid).collect();
     let ready = async {
         if args.fixture {
-            return fixture::announce(&runtime, &addresses, &urls, security).await;
+            return fixture::announce(&runtime, &addresses, &urls, &pids, security).await;
         }
         readiness::first_write(&runtime, &addresses, security).await?;
         let client = client(&program, &addresses, key_file.as_deref());

@@ -52,11 +52,12 @@ pub(super) fn ports(runtime: &Runtime, count: usize) -> Result<(Vec<SocketAddr>,
     Err(Exit::Fatal(format!("127.0.0.1 has too few free ports from {PORT_FIRST} to {last}")))
 }
 
-/// Prints the endpoints as soon as every node serves, since a test may use any one of them.
+/// Prints the endpoints and process ids as soon as every node serves, since a test may use any one of them.
 pub(super) async fn announce(
     runtime: &Runtime,
     nodes: &[SocketAddr],
     urls: &[String],
+    pids: &[u32],
     security: Security,
 ) -> anyhow::Result<()> {
     let writes = nodes.chunks(1).map(|node| readiness::first_write(runtime, node, security.clone()));
@@ -64,7 +65,7 @@ pub(super) async fn announce(
     served.map_err(|_| anyhow!("the cluster did not serve within {START_TIME_MAX:?}"))??;
 
     // A closed pipe is an error here. It is the only sign of a parent that ended before its id was read.
-    let line = json!({ "endpoints": nodes, "http": urls }).to_string();
+    let line = json!({ "endpoints": nodes, "http": urls, "pids": pids }).to_string();
     writeln!(io::stdout(), "{line}").context("cannot print the endpoints")
 }
 

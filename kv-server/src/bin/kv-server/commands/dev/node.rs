@@ -111,7 +111,7 @@ const LONG_LIFE: Duration = Duration::from_secs(10);
 
 /// Process of a running node.
 pub(super) struct Process {
-    pid: u32,
+    pub(super) pid: u32,
     /// Closing this pipe asks the node to stop.
     pub(super) pipe: Option<ChildStdin>,
     /// Dropping this sender kills the process.
