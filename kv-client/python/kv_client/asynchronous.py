@@ -9,14 +9,16 @@ import os
 import weakref
 from typing import Any, Awaitable, Callable, Iterable, Mapping, Optional, Sequence, Tuple, TypeVar, Union
 
-from . import contract, expiry, increments, leftovers, settings
+from . import branches, contract, expiry, increments, leftovers, settings
+from .awaitables import as_context
 from .boot_timer import BootTimer
+from .branches import Branch, Plan, Puts
 from .candidates import Holder, Leaders, Queue
-from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
+from .contract import Bytes, Change, Condition, Conditions
 from .expiry import PERMANENT, UNCHANGED, Expiry
-from .history import PastPages, Version, Versions
+from .history import Version, Versions
 from .increments import Counted, Increment, Increments, Step
-from .items import AsyncItems, Changes, Pages, Source
+from .items import DeferredItems, Reader
 from .lease import AsyncLease, lease_id
 from .local_queue import LocalQueue
 from .lock import TTL, AsyncLead, AsyncLock, acquire, this_process
@@ -27,15 +29,19 @@ from .outcome import (
     Compacted,
     ConditionFailed,
     CreateRevision,
+    Entry,
+    Found,
     Incremented,
     NoSuchMethod,
     NotCommitted,
     OutcomeLost,
     OutcomeUnknown,
+    ReadsLost,
     Revision,
     TokenUsed,
     Unavailable,
 )
+from .pages import Pages, to_found
 from .pausing import never_paused
 from .pursuit import Pursuit, Tally, Unanswered
 from .session import Session, boot_ms
@@ -48,7 +54,6 @@ from .transaction import (
     Performed,
     Transaction,
     delete_range,
-    keeps_lease,
     of_key,
     performed,
     revoke,
@@ -58,6 +63,7 @@ from .transaction import (
 )
 from .turns import Gate, Lanes
 from .waiting import Cursor, Waiters
+from .watch import Changes, DeferredWatch
 
 ROOM_PAUSE = 0.005  # seconds between looks at whether the session has room: only if 960 writes have overtaken one
 BACKGROUND_MAX = 64  # requests of flows at the same time: with thousands, none would be answered in its time
@@ -195,15 +201,17 @@ class AsyncClient:
         is_kept = keep_lease and lease is None and ttl is None and condition is not None
         lifetime = expiry.to_expiry(None if lease is None else lease_id(lease), ttl, is_kept)
         plain = contract.cas(key, condition, value)
-        if lifetime == PERMANENT:
-            return await self._write(plain, token, timeout)
+        is_plain = lifetime == PERMANENT
         if lifetime == UNCHANGED and contract.exceeds_txn(plain):
             deadline = self._deadline(timeout)
             read = functools.partial(self._ask, "read", deadline=deadline)
             status = functools.partial(self._ask, "status", deadline=deadline)
-            if await expiry.needs_plain_cas(read, status, contract.to_key(key)):
+            is_plain = await expiry.needs_plain_cas(read, status, contract.to_key(key))
+
+        with contract.naming_key([key], is_numbered=False):
+            if is_plain:
                 return await self._write(plain, token, timeout)
-        return await self._write_with(lifetime, to_cas(key, condition, value, lifetime.attach), token, timeout)
+            return await self._write_with(lifetime, to_cas(key, condition, value, lifetime.attach), token, timeout)
 
     async def increment(
         self,
@@ -231,9 +239,12 @@ class AsyncClient:
         self,
         *,
         when: Conditions = {},
-        put: Values = {},
+        put: Puts = {},
         delete: Iterable[Bytes] = (),
         increment: Increments = {},
+        get: Iterable[Bytes] = (),
+        get_prefix: Iterable[Bytes] = (),
+        otherwise: Optional[Branch] = None,
         lease: Optional[AsyncLease] = None,
         keep_lease: bool = True,
         token: Optional[str] = None,
@@ -244,43 +255,46 @@ class AsyncClient:
         `incremented` of the result. An `Increment` in place of a number has bounds.
 
         Without a `lease`, a key in both `when` and `put` keeps its lease or TTL, unless `keep_lease` is false. The
-        other keys become permanent."""
+        other keys become permanent. A `Put` in place of a value has its own `ttl`, `lease` or `keep_lease`.
+
+        `get`, `get_prefix`: read the state before the transaction into `found` and `listed` of the result.
+        `otherwise`: is committed instead if a condition does not hold. `held` of the result is false then.
+        """
         attach: Attach = AUTO if keep_lease else None
         if lease is not None:
             attach = lease_id(lease)
         orders = Orders(when, put, delete, increment)
+        reads = branches.to_reads(get, get_prefix)
+        other = None if otherwise is None else branches.canonical(otherwise)
 
-        def send(order: Order, timeout: Optional[float]) -> Awaitable[Committed]:
+        async def send(order: Order, timeout: Optional[float]) -> Committed:
             conditions = {key: when[key] for key in order.when}
-            values = {key: put[key] for key in order.put}
+            then = Branch({key: put[key] for key in order.put}, order.delete, *reads)
             steps = {key: increment[key] for key in order.increment}
-            return self._txn(conditions, values, order.delete, steps, attach, token, timeout)
+            plan = branches.plan(conditions, then, other, attach, len(steps))
+            with contract.naming_key(order.when):
+                return await self._txn(plan, steps, token, timeout)
 
         if token is None:
             return await send(orders.without_token, timeout)
         return await _in_any_order(orders, send, Token.parse(token), self._deadline(timeout))
 
-    async def _txn(
-        self,
-        when: Conditions,
-        put: Values,
-        delete: Iterable[Bytes],
-        increment: Increments,
-        attach: Attach,
-        token: Optional[str],
-        timeout: Optional[float],
-    ) -> Committed:
+    async def _txn(self, plan: Plan, increment: Increments, token: Optional[str], timeout: Optional[float]) -> Committed:
+        values: Sequence[int] = ()
         if steps := increments.to_steps(increment):
-            keys: Sequence[Bytes] = [*increment]
-            transaction = to_transaction(when, put, delete, attach, len(steps))
-            done, values = await self._increment(transaction, steps, token, timeout)
-            return Committed(done.revision, done.existed(), dict(zip(keys, values)))
-        transaction = to_transaction(when, put, delete, attach)
-        plain = contract.txn(when, put, delete)
-        has_lease = isinstance(attach, int) or keeps_lease(transaction)
-        if has_lease or contract.has_guard(when) or not contract.fits_write(plain):
-            return await self._write_transaction(transaction, token, timeout)
-        return await self._write(plain, token, timeout)
+            done, values = await self._increment(plan.transaction, steps, token, timeout)
+        elif plan.plain:
+            return await self._write(plan.plain, token, timeout)
+        else:
+            done = await self._commit(plan.transaction, token, timeout, expiry.meta(plan.transaction))
+
+        keys: Sequence[Bytes] = [*increment]
+        committed = Committed(done.revision, done.existed(), dict(zip(keys, values)), done.held)
+        reads = plan.then if done.held else plan.otherwise
+        try:
+            return await reads.added_to(committed, done, self._asker("read", timeout))
+        except (Unavailable, Compacted, RuntimeError) as error:  # The client may have been closed.
+            raise ReadsLost(committed, error) from None
 
     async def new_token(self, *, timeout: Optional[float] = None) -> str:
         """Names a write before it is sent: `put(key, value, token=token)`. Saved first, the token tells what became of
@@ -316,11 +330,7 @@ class AsyncClient:
     ) -> Committed:
         """Commits a put or a cas that has the form of a transaction, because it sets or keeps the lifetime of its key."""
         transaction.grant_ms = lifetime.grant_ms
-        try:
-            done = await self._commit(transaction, token, timeout, lifetime.meta())
-        except ConditionFailed as failed:
-            # Only the conditions of `txn` have numbers.
-            raise contract.condition_failed(failed.revision or 0, failed.mod_revision, None) from None
+        done = await self._commit(transaction, token, timeout, expiry.meta(transaction))
         return Committed(done.revision, done.existed())
 
     async def _commit(
@@ -330,7 +340,7 @@ class AsyncClient:
         timeout: Optional[float] = None,
         meta: Optional[Mapping[int, Any]] = None,
     ) -> Performed:
-        """Commits what `txn` cannot say. `meta`: the metadata of the call."""
+        """Commits a transaction of any form. `meta`: the metadata of the call."""
         body = {"t": transaction.to_body()}
         return await self._settle("commit", body, lambda it: performed(it["r"]), token, timeout, meta)
 
@@ -339,7 +349,8 @@ class AsyncClient:
     ) -> Counted:
         method, encoded = increments.encode(steps)
         read = functools.partial(increments.counted, steps, len(transaction.when))
-        return await self._settle(method, {"t": transaction.to_body(), "a": encoded}, read, token, timeout)
+        body = {"t": transaction.to_body(), "a": encoded}
+        return await self._settle(method, body, read, token, timeout, expiry.meta(transaction))
 
     @never_paused
     async def _settle(
@@ -522,63 +533,63 @@ class AsyncClient:
         `revision`: the key as it was then. Raises Compacted if that is no longer kept.
         """
         if revision is not None:
-            past = PastPages(self._asker("read", timeout), of_key(contract.to_key(key)), True, stale, revision)
-            return await past.found()
+            past = Pages(self._asker("read", timeout), of_key(contract.to_key(key)), stale=stale, revision=revision)
+            return to_found(await past.all(), revision)
         argument = {"k": contract.to_key(key), "c": "s" if stale else "l"}
         return contract.found(await self._ask("get", argument, self._deadline(timeout)))
 
-    async def list(
+    def list(
         self,
         prefix: Bytes = b"",
         *,
         start: Optional[Bytes] = None,
         end: Optional[Bytes] = None,
+        limit: Optional[int] = None,
         values: bool = True,
         stale: bool = False,
         revision: Optional[int] = None,
         timeout: Optional[float] = None,
-    ) -> AsyncItems[Entry]:
+    ) -> DeferredItems[Entry]:
         """The keys that begin with `prefix`, or those from `start` up to but without `end`, in their order.
 
-        They are read in pages: each is true as of one revision, and writes may fall between two. `timeout` is that of
-        a page. With `revision`, all are as they were then; raises Compacted if that is no longer kept.
+        All are read at one revision: `revision`, or else the present one. Raises Compacted if that is no longer kept,
+        also during the loop. `limit`: only the first keys. They are read in pages, and `timeout` is that of a page.
         """
         keys = contract.key_range(prefix, start, end)
-        if revision is None:
-            pages: Source[Entry] = Pages(self._asker("range", timeout), keys, values, stale)
-        else:
-            pages = PastPages(self._asker("read", timeout), keys, values, stale, revision)
-        await pages.fetch()
-        return AsyncItems(pages)
+        read = self._asker("read", timeout)
+        return DeferredItems(Reader(Pages(read, keys, values=values, stale=stale, revision=revision, limit=limit)))
 
-    async def history(
+    def history(
         self, key: Bytes, *, limit: Optional[int] = None, timeout: Optional[float] = None
-    ) -> AsyncItems[Version]:
+    ) -> DeferredItems[Version]:
         """The versions of a key that are still kept, newest first, and at most `limit`. They are read in pages."""
         with_writers, without = self._asker("history", timeout), self._asker("versions", timeout)
-        versions = Versions(with_writers, without, contract.to_key(key), limit)
-        await versions.fetch()
-        return AsyncItems(versions)
+        return DeferredItems(Reader(Versions(with_writers, without, contract.to_key(key), limit)))
 
-    async def watch(
+    def watch(
         self,
         prefix: Bytes = b"",
         *,
+        key: Optional[Bytes] = None,
         start: Optional[Bytes] = None,
         end: Optional[Bytes] = None,
         after: Optional[int] = None,
-    ) -> AsyncItems[Change]:
+        timeout: Optional[float] = None,
+    ) -> DeferredWatch:
         """Every change of these keys after a revision, or from now on: once, in order, also when nodes fail.
 
-        After Unavailable ask the same object for more; after Compacted read the keys again.
+        `key`: only this key, in place of a prefix or a range.
+        `timeout`: seconds after which a wait for the next change raises TimeoutError. The watch can be used further.
+        Once it has begun, it waits through any outage. After Compacted, read the keys again.
         """
-        keys = contract.key_range(prefix, start, end)
-        if after is None:
-            request = {"k": keys, "n": 1, "v": False, "c": "l"}
-            after = int((await self._ask("range", request, self._deadline(None)))["r"])
-        after = contract.to_revision("after", after)
-        ask_part = self._asker("changes_part", None)
-        return AsyncItems(Changes(lambda cursor: self._changes(cursor, "watch"), ask_part, keys, after))
+        if key is None:
+            keys = contract.key_range(prefix, start, end)
+        elif prefix or start is not None or end is not None:
+            raise ValueError("key cannot be combined with a prefix, start or end")
+        else:
+            keys = of_key(contract.to_key(key))
+        changes = Changes(self._changes, self._asker("read", None), self._asker("changes_part", None), keys, after)
+        return DeferredWatch(Reader(changes, timeout))
 
     # --- keys that expire ---------------------------------------------------------------------------------------------
 
@@ -623,13 +634,15 @@ class AsyncClient:
 
             put_again = to_cas(key, Revision(item["m"]), item["v"], lifetime.attach)
             try:
-                return await self._write_with(lifetime, put_again, None, timeout)
+                with contract.naming_key([key], is_numbered=False):
+                    return await self._write_with(lifetime, put_again, None, timeout)
             except ConditionFailed:
                 if _now() >= deadline:
                     raise
 
     # --- leases -------------------------------------------------------------------------------------------------------
 
+    @as_context
     async def grant(self, ttl: float, *, timeout: Optional[float] = None) -> AsyncLease:
         """Grants a lease that lives for `ttl` seconds, and renews it in the background. Keys that are put with it are
         removed when it ends."""
@@ -662,6 +675,7 @@ class AsyncClient:
 
     # --- locks and elections ------------------------------------------------------------------------------------------
 
+    @as_context
     async def lock(
         self, name: Bytes, *, wait: Optional[float] = None, ttl: float = TTL, value: Optional[Bytes] = None
     ) -> AsyncLock:
@@ -678,6 +692,7 @@ class AsyncClient:
         """The present holder of a lock; `None` if it is free."""
         return await self._queue(name, timeout).first()
 
+    @as_context
     async def campaign(self, name: Bytes, value: Bytes, *, wait: Optional[float] = None, ttl: float = TTL) -> AsyncLead:
         """Waits until this client leads an election, with a `value` that all can read. The rest is as in `lock`."""
         return await acquire(AsyncLead, self, self._queue(name), value, ttl, wait)
@@ -686,10 +701,10 @@ class AsyncClient:
         """The present leader of an election; `None` if there is none."""
         return await self.holder(name, timeout=timeout)
 
-    async def observe(self, name: Bytes) -> AsyncItems[Holder]:
+    def observe(self, name: Bytes, *, timeout: Optional[float] = None) -> DeferredItems[Holder]:
         """The present leader of an election, and then each new leader or value. Changes in quick succession may be
-        skipped, but never the last one. After Unavailable ask the same object for more."""
-        return AsyncItems(Leaders(self._queue(name)))
+        skipped, but never the last one. Outages and `timeout` are as in `watch`."""
+        return DeferredItems(Reader(Leaders(self._queue(name)), timeout))
 
     def _queue(self, name: Bytes, timeout: Optional[float] = None) -> Queue:
         return Queue(name, self._asker("read", timeout), self._changes)
@@ -704,10 +719,10 @@ class AsyncClient:
         return lambda argument: self._ask(method, argument, self._deadline(timeout))
 
     @never_paused
-    async def _changes(self, cursor: Cursor, method: str = "changes", before: bool = False) -> Mapping[str, Any]:
+    async def _changes(self, cursor: Cursor, before: bool = False) -> Mapping[str, Any]:
         """Waits for the next changes after a cursor. Every wait of this client goes through here."""
         self._settle_down()
-        return await self._waiters.changes(method, cursor, before)
+        return await self._waiters.changes(cursor, before)
 
     async def _poll(self, method: str, request: Mapping[str, Any]) -> Any:
         # The time for which a node holds the question does not count as time that it takes to answer.
@@ -730,7 +745,7 @@ class AsyncClient:
         if refused and refused.reason == "compacted":
             raise Compacted(refused.message, refused.fields["r"])
         kind = NoSuchMethod if tally.lacks_method() else Unavailable
-        raise kind(refused.reason if refused else "unreachable", self._why(tally))
+        raise kind(refused.reason if refused else "unreachable", self._why(tally), tally.is_final())
 
     def _why(self, tally: Tally) -> str:
         """What a node said tells more than that another one said nothing."""
@@ -806,7 +821,7 @@ async def _in_any_order(
             number = orders.given_number(order, failed.number)
             if number == failed.number:
                 raise
-            raise contract.condition_failed(failed.revision, failed.mod_revision, number) from None
+            raise contract.condition_failed(failed.revision, failed.mod_revision, number, failed.key) from None
     raise token_used() if is_different else contract.lost("token_used")
 
 

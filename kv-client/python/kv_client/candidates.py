@@ -11,13 +11,14 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from .contract import KEY_SIZE_MAX, Bytes, key_range, to_key
-from .items import PAGE_KEYS, Ask, Source, Wait
+from .items import Ask, Source
 from .outcome import Compacted, Failure, Revision, Unavailable, is_denial
+from .pages import PAGE_KEYS
 from .transaction import of_key
 from .waiting import At, Cursor
+from .watch import RETRY_PAUSE, Wait, outlast_outages
 
 NAME_SIZE_MAX = KEY_SIZE_MAX - len("/0123456789abcdef")
-RETRY_PAUSE = 0.2  # seconds after a read that failed
 
 
 class Holder(NamedTuple):
@@ -143,21 +144,27 @@ class Leaders(Source[Holder]):
     """The present leader, and then each other leader or value. There is always a next one."""
 
     def __init__(self, queue: Queue) -> None:
-        super().__init__(queue.read, queue.keys, 0)
+        super().__init__()
+        self.revision = 0
         self._queue = queue
         self._last: Holder | None = None
 
-    async def fetch(self) -> bool:
-        while not self.waiting:
-            try:
-                candidates, at = await self._queue.candidates(values=True)
-                self.revision = at["r"]
-                if candidates and candidates[0] != self._last:
-                    self._last = candidates[0]
-                    self.waiting.append(candidates[0])
-                else:
-                    # While there is a leader, the other candidates do not matter.
-                    await self._queue.until_changed(of_key(candidates[0].key) if candidates else self.keys, at)
-            except Compacted:
-                await asyncio.sleep(RETRY_PAUSE)
-        return True
+    async def fetch(self) -> None:
+        await outlast_outages(self, self._fetch_once)
+
+    async def _fetch_once(self) -> None:
+        try:
+            candidates, at = await self._queue.candidates(values=True)
+            self.revision = at["r"]
+            if candidates and candidates[0] != self._last:
+                self._last = candidates[0]
+                self.waiting.append(candidates[0])
+            else:
+                # While there is a leader, the other candidates do not matter.
+                await self._queue.until_changed(of_key(candidates[0].key) if candidates else self._queue.keys, at)
+        except Compacted:
+            await asyncio.sleep(RETRY_PAUSE)
+        except Unavailable as error:
+            # The next read finds the leader of the cluster that has taken over.
+            if error.reason != "foreign_cluster":
+                raise

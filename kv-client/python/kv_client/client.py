@@ -8,15 +8,17 @@ import sys
 from typing import Any, Callable, Coroutine, Iterable, Optional, TypeVar, Union
 
 from .asynchronous import AsyncClient
+from .branches import Branch, Puts
 from .candidates import Holder
-from .contract import Bytes, Change, Condition, Conditions, Entry, Found, Values
+from .contract import Bytes, Change, Condition, Conditions
 from .history import Version
 from .increments import Increments
 from .items import Items
 from .lease import AsyncLease, Lease
 from .lock import TTL, AsyncLock, Lead, Lock
 from .loop_thread import LoopThread
-from .outcome import Committed, Incremented
+from .outcome import Committed, Entry, Found, Incremented
+from .watch import Watch
 
 T = TypeVar("T")
 
@@ -140,9 +142,12 @@ class Client:
         self,
         *,
         when: Conditions = {},
-        put: Values = {},
+        put: Puts = {},
         delete: Iterable[Bytes] = (),
         increment: Increments = {},
+        get: Iterable[Bytes] = (),
+        get_prefix: Iterable[Bytes] = (),
+        otherwise: Optional[Branch] = None,
         lease: Optional[Lease] = None,
         keep_lease: bool = True,
         token: Optional[str] = None,
@@ -153,12 +158,19 @@ class Client:
         `incremented` of the result. An `Increment` in place of a number has bounds.
 
         Without a `lease`, a key in both `when` and `put` keeps its lease or TTL, unless `keep_lease` is false. The
-        other keys become permanent."""
+        other keys become permanent. A `Put` in place of a value has its own `ttl`, `lease` or `keep_lease`.
+
+        `get`, `get_prefix`: read the state before the transaction into `found` and `listed` of the result.
+        `otherwise`: is committed instead if a condition does not hold. `held` of the result is false then.
+        """
         write = self._client.txn(
             when=when,
             put=put,
             delete=delete,
             increment=increment,
+            get=get,
+            get_prefix=get_prefix,
+            otherwise=otherwise,
             lease=_source(lease),
             keep_lease=keep_lease,
             token=token,
@@ -194,6 +206,7 @@ class Client:
         *,
         start: Optional[Bytes] = None,
         end: Optional[Bytes] = None,
+        limit: Optional[int] = None,
         values: bool = True,
         stale: bool = False,
         revision: Optional[int] = None,
@@ -201,32 +214,36 @@ class Client:
     ) -> Items[Entry]:
         """The keys that begin with `prefix`, or those from `start` up to but without `end`, in their order.
 
-        They are read in pages: each is true as of one revision, and writes may fall between two. `timeout` is that of
-        a page. With `revision`, all are as they were then; raises Compacted if that is no longer kept.
+        All are read at one revision: `revision`, or else the present one. Raises Compacted if that is no longer kept,
+        also during the loop. `limit`: only the first keys. They are read in pages, and `timeout` is that of a page.
         """
         listing = self._client.list(
-            prefix, start=start, end=end, values=values, stale=stale, revision=revision, timeout=timeout
+            prefix, start=start, end=end, limit=limit, values=values, stale=stale, revision=revision, timeout=timeout
         )
-        return Items(self._run(listing).source, self._run)
+        return Items(self._run(listing).reader, self._run)
 
     def history(self, key: Bytes, *, limit: Optional[int] = None, timeout: Optional[float] = None) -> Items[Version]:
         """The versions of a key that are still kept, newest first, and at most `limit`. They are read in pages."""
-        return Items(self._run(self._client.history(key, limit=limit, timeout=timeout)).source, self._run)
+        return Items(self._run(self._client.history(key, limit=limit, timeout=timeout)).reader, self._run)
 
     def watch(
         self,
         prefix: Bytes = b"",
         *,
+        key: Optional[Bytes] = None,
         start: Optional[Bytes] = None,
         end: Optional[Bytes] = None,
         after: Optional[int] = None,
-    ) -> Items[Change]:
+        timeout: Optional[float] = None,
+    ) -> Watch:
         """Every change of these keys after a revision, or from now on: once, in order, also when nodes fail.
 
-        After Unavailable ask the same object for more; after Compacted read the keys again.
+        `key`: only this key, in place of a prefix or a range.
+        `timeout`: seconds after which a wait for the next change raises TimeoutError. The watch can be used further.
+        Once it has begun, it waits through any outage. After Compacted, read the keys again.
         """
-        items = self._run(self._client.watch(prefix, start=start, end=end, after=after))
-        return Items(items.source, self._run)
+        watch = self._client.watch(prefix, key=key, start=start, end=end, after=after, timeout=timeout)
+        return Watch(self._run(watch).reader, self._run)
 
     # --- keys that expire ---------------------------------------------------------------------------------------------
 
@@ -294,10 +311,10 @@ class Client:
         """The present leader of an election; `None` if there is none."""
         return self._run(self._client.leader(name, timeout=timeout))
 
-    def observe(self, name: Bytes) -> Items[Holder]:
+    def observe(self, name: Bytes, *, timeout: Optional[float] = None) -> Items[Holder]:
         """The present leader of an election, and then each new leader or value. Changes in quick succession may be
-        skipped, but never the last one. After Unavailable ask the same object for more."""
-        return Items(self._run(self._client.observe(name)).source, self._run)
+        skipped, but never the last one. Outages and `timeout` are as in `watch`."""
+        return Items(self._run(self._client.observe(name, timeout=timeout)).reader, self._run)
 
     # --- the thread ---------------------------------------------------------------------------------------------------
 

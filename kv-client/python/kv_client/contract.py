@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
+from dataclasses import replace
 from enum import Enum
-from typing import Any, Iterable, Mapping, NamedTuple, Optional, Tuple, Union
+from typing import Any, Iterable, Iterator, Mapping, NamedTuple, Optional, Sequence, Tuple, Union
 
-from .outcome import Committed, ConditionFailed, CreateRevision, NotCommitted, OutcomeLost, Revision
+from .outcome import Committed, ConditionFailed, CreateRevision, Found, NotCommitted, OutcomeLost, Revision
 
 KEY_SIZE_MAX = 4 << 10
 VALUE_SIZE_MAX = 2 << 20
@@ -70,6 +72,14 @@ def to_revision(name: str, revision: int) -> int:
     return int(revision)
 
 
+def to_limit(limit: int) -> int:
+    if isinstance(limit, bool) or not isinstance(limit, int):
+        raise TypeError(f"limit must be an int, not {type(limit).__name__}")
+    if limit < 1:
+        raise ValueError(f"limit must be at least 1, not {limit}")
+    return limit
+
+
 # --- writes ----------------------------------------------------------------------------------------------------------
 
 
@@ -98,19 +108,24 @@ def check_parts(deletes: object, **mappings: object) -> None:
     for name, mapping in mappings.items():
         if not isinstance(mapping, Mapping):
             raise TypeError(f"{name} must be a dict with keys, not {type(mapping).__name__}")
-    if isinstance(deletes, (str, bytes)) or not isinstance(deletes, Iterable):
-        raise TypeError(f"delete must be a list of keys, not {type(deletes).__name__}")
+    check_keys("delete", deletes)
 
 
-def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_count: int = 0) -> Any:
+def check_keys(name: str, keys: object) -> None:
+    if isinstance(keys, (str, bytes)) or not isinstance(keys, Iterable):
+        raise TypeError(f"{name} must be a list of keys, not {type(keys).__name__}")
+
+
+def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], other_count: int = 0, may_be_empty: bool = False) -> Any:
+    """`other_count`: the number of operations that the caller will add."""
     check_parts(deletes, when=when, put=puts)
     conditions = [(to_key(key), to_condition(condition)) for key, condition in when.items()]
     changes: list[Tuple[bytes, Optional[bytes]]] = [
         (to_key(key), to_bytes("value", value, VALUE_SIZE_MAX)) for key, value in puts.items()
     ]
     changes += [(to_key(key), None) for key in deletes]
-    operation_count = len(changes) + 2 * increment_count  # An increment is a get and a put.
-    if not conditions and not operation_count:
+    operation_count = len(changes) + other_count
+    if not conditions and not operation_count and not may_be_empty:
         raise ValueError("the transaction is empty")
     for name, count in (("conditions", len(conditions)), ("operations", operation_count)):
         if count > TXN_KEYS_MAX:
@@ -121,7 +136,7 @@ def txn(when: Conditions, puts: Values, deletes: Iterable[Bytes], increment_coun
             raise ValueError(f"the transaction names {twice!r} twice in {name}")
     body = {"i": conditions, "c": changes}
     size = _txn_size(body)
-    size_max = CAS_SIZE_MAX if _is_cas_or_rename(body) and not increment_count else TXN_SIZE_MAX
+    size_max = CAS_SIZE_MAX if _is_cas_or_rename(body) and not other_count else TXN_SIZE_MAX
     if size > size_max:
         raise ValueError(f"the transaction has {size} bytes of keys and values, more than the limit of {size_max}")
     return {"t": body}
@@ -167,10 +182,26 @@ def settled(reply: Mapping[str, Any]) -> Union[Committed, NotCommitted]:
     raise ValueError(f"an outcome of a newer version: {how}")
 
 
-def condition_failed(revision: int, found: Optional[Revision], number: Optional[int]) -> ConditionFailed:
+def condition_failed(
+    revision: int, found: Optional[Revision], number: Optional[int], key: Optional[bytes] = None
+) -> ConditionFailed:
     name = f"condition {number}" if number else "the condition"
-    state = f"the key was last written at {found}" if found is not None else "the key is not there"
-    return ConditionFailed(f"{name} failed at revision {revision}: {state}", revision, found, number)
+    subject = "the key" if key is None else f"the key {key.decode(errors='backslashreplace')!r}"
+    state = f"was last written at {found}" if found is not None else "is not there"
+    return ConditionFailed(f"{name} failed at revision {revision}: {subject} {state}", revision, found, number, key)
+
+
+@contextlib.contextmanager
+def naming_key(keys: Sequence[Bytes], is_numbered: bool = True) -> Iterator[None]:
+    """Adds the key to a ConditionFailed, since a node answers only with a number. `keys`: those of the conditions."""
+    try:
+        yield
+    except ConditionFailed as failed:
+        index = (failed.number or 1) - 1
+        if failed.key is not None or index >= len(keys):
+            raise
+        number = failed.number if is_numbered else None
+        raise condition_failed(failed.revision or 0, failed.mod_revision, number, to_key(keys[index])) from None
 
 
 LOST = {
@@ -184,7 +215,8 @@ LOST = {
 def resolved(answer: Mapping[str, Any]) -> Union[Committed, NotCommitted, OutcomeLost]:
     if "u" in answer:
         return lost({"x": "session_expired", "s": "answer_received", "c": "foreign_cluster"}[answer["u"]])
-    return settled(answer["s"])
+    outcome = settled(answer["s"])
+    return replace(outcome, held=None) if isinstance(outcome, Committed) else outcome
 
 
 def lost(reason: str) -> OutcomeLost:
@@ -192,33 +224,6 @@ def lost(reason: str) -> OutcomeLost:
 
 
 # --- reads -----------------------------------------------------------------------------------------------------------
-
-
-class Found(NamedTuple):
-    """What `get` found."""
-
-    value: Optional[bytes]
-    """`None` if the key is not there."""
-    mod_revision: Optional[Revision]
-    """The revision at which the key was last written; `None` if it is not there."""
-    revision: int
-    """The revision of the last write that the read saw."""
-    age: float
-    """How old the answer may be, in seconds: 0 unless it was asked for `stale`, `inf` if the node cannot tell."""
-
-    def __bool__(self) -> bool:
-        """Whether the key is there, even with an empty value."""
-        return self.value is not None
-
-
-class Entry(NamedTuple):
-    """A key of a listing."""
-
-    key: bytes
-    value: Optional[bytes]
-    """`None` if values were not asked for."""
-    mod_revision: Revision
-    """The revision at which the key was last written."""
 
 
 class Change(NamedTuple):

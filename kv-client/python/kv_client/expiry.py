@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from .contract import Change
 from .items import Ask
 from .outcome import NoSuchMethod, Unavailable
-from .transaction import BOUND_LEASE, KEPT, NEW_LEASE, Attach, of_key, to_ttl_ms
+from .transaction import BOUND_LEASE, KEPT, NEW_LEASE, Attach, Transaction, of_key, to_ttl_ms
 
 
 class Expiry(NamedTuple):
@@ -18,14 +18,15 @@ class Expiry(NamedTuple):
     attach: Attach = None
     grant_ms: int | None = None
 
-    def meta(self) -> Mapping[int, Any] | None:
-        """Returns the metadata of its `kv.commit`: a new lease ends with its key."""
-        return None if self.grant_ms is None else {BOUND_LEASE: b""}
-
 
 PERMANENT = Expiry()
 UNCHANGED = Expiry(KEPT)
 LEVEL_LARGE_CAS = 11  # format level from which on every member takes a cas of any size through `kv.commit`
+
+
+def meta(transaction: Transaction) -> Mapping[int, Any] | None:
+    """Returns the metadata of a write with a TTL: its new lease ends with its last key."""
+    return None if transaction.grant_ms is None else {BOUND_LEASE: b""}
 
 
 def after(ttl: float) -> Expiry:

@@ -87,5 +87,5 @@ def counted(steps: Sequence[Step], condition_count: int, answer: Mapping[str, An
     if isinstance(outcome, ConditionFailed) and outcome.number and outcome.number > condition_count:
         step = steps[outcome.number - condition_count - 1]
         message = f"not committed: adding {step.by} would leave {step.key!r} outside its bounds"
-        return ConditionFailed(message, answer["a"]["r"]["f"]["r"], outcome.mod_revision, outcome.number)
+        return ConditionFailed(message, answer["a"]["r"]["f"]["r"], outcome.mod_revision, outcome.number, step.key)
     return outcome if isinstance(outcome, NotCommitted) else Counted(outcome, answer["v"])

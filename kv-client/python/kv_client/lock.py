@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 import os
 import socket
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Callable, Protocol, TypeVar
 
 from .candidates import NotAcquired, Queue, lease_lost
-from .contract import VALUE_SIZE_MAX, Bytes, Condition, to_bytes
-from .lease import AsyncLease, Lease, leaving
+from .contract import VALUE_SIZE_MAX, Bytes, Condition, naming_key, to_bytes
+from .lease import AsyncLease, Lease
 from .local_queue import LocalQueue
 from .nodes import shared
-from .outcome import Committed, CreateRevision, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
-from .transaction import KEPT, Performed, Transaction, absent, put, to_transaction, to_ttl_ms
+from .outcome import Committed, CreateRevision, Failure, NotCommitted, OutcomeLost, OutcomeUnknown, Unavailable
+from .transaction import KEPT, Performed, Transaction, absent, put, revoke, to_condition, to_transaction, to_ttl_ms
 from .turns import Gate
 
 if TYPE_CHECKING:
@@ -27,6 +28,31 @@ LEAVE_PATIENCE = 0.5  # seconds for which a candidate that gives up waits until 
 
 T = TypeVar("T")
 Held = TypeVar("Held", bound="AsyncLock")
+log = logging.getLogger("kv_client")
+
+
+class LockLost(Failure):
+    """A lock or a leadership was lost before it was released, so another client may have held it meanwhile."""
+
+    def __init__(self, name: bytes) -> None:
+        super().__init__(f"the lock {name.decode(errors='replace')!r} was lost before it was released")
+        self.name = name
+
+
+@contextlib.contextmanager
+def _ending_block(key: bytes, has_raised: bool) -> Iterator[None]:
+    """Raises LockLost at the end of a block, and logs other failures of the release: those would pass for the outcome
+    of a write in the block. Nothing replaces an exception of the block."""
+    try:
+        yield
+    except LockLost as lost:
+        if not has_raised:
+            raise
+        log.warning("%s", lost)
+    except (Failure, RuntimeError) as error:
+        if isinstance(error, RuntimeError) and not has_raised:  # The client is closed, and the lock no longer renewed.
+            raise
+        log.warning("the lock with the key %r could not be released, and ends by time: %s", key, error)
 
 
 class LockClient(Protocol):
@@ -34,7 +60,7 @@ class LockClient(Protocol):
 
     _candidacies: Gate
 
-    async def grant(self, ttl: float) -> AsyncLease: ...
+    def grant(self, ttl: float) -> Coroutine[Any, Any, AsyncLease]: ...
 
     async def _commit(self, transaction: Transaction) -> Performed: ...
 
@@ -45,11 +71,12 @@ class AsyncLock:
     """A lock that this client holds. In `async with`, it is released at the end.
 
     The lock is lost when its lease ends or its key is deleted. A holder that was paused or cut off learns that only
-    afterwards. So writes that the lock protects need its `guard`.
+    afterwards. So writes that the lock protects need its `guard`. The end of the block raises LockLost then.
     """
 
     def __init__(self, client: LockClient, lease: AsyncLease, key: bytes, fencing_token: int) -> None:
         self._client = client
+        self._is_released = False
         self.lease = lease
         """The lock is lost with it. Keys that are put with it are removed when the lock ends."""
         self.key = key
@@ -59,8 +86,8 @@ class AsyncLock:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        with leaving(self.lease.id):
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        with _ending_block(self.key, has_raised=kind is not None):
             await self.release()
 
     @property
@@ -78,8 +105,27 @@ class AsyncLock:
         await self.lease.lost()
 
     async def release(self) -> None:
-        """Passes the lock on. It is no error if it has ended before. If this fails, it ends with its lease."""
-        await asyncio.shield(_leave(self.lease))
+        """Passes the lock on. Raises LockLost if it was lost before. If this fails, the lock ends with its lease.
+
+        A second call does nothing.
+        """
+        if self._is_released:
+            return
+        self._is_released = True
+        was_lost = self.is_lost
+        self.lease.forget()
+
+        # The store checks the key too, because the news of its removal may still be on its way.
+        guard = to_condition(self.key, {"c": self.fencing_token})
+        end = [revoke(self.lease.id)]
+        try:
+            done = await asyncio.shield(shared(self._client._commit(Transaction([guard], end, otherwise=end))))
+            was_lost |= not done.held
+        except Failure:
+            if not was_lost:
+                raise
+        if was_lost:
+            raise LockLost(self.key.rpartition(b"/")[0])
 
 
 class AsyncLead(AsyncLock):
@@ -87,7 +133,8 @@ class AsyncLead(AsyncLock):
 
     async def proclaim(self, value: Bytes) -> Committed:
         """Replaces the value of the leader. Raises ConditionFailed if this client no longer leads."""
-        done = await self._client._commit(to_transaction(self.guard, {self.key: value}, (), KEPT))
+        with naming_key([self.key], is_numbered=False):
+            done = await self._client._commit(to_transaction(self.guard, {self.key: value}, (), KEPT))
         return Committed(done.revision, existed=True)
 
     async def resign(self) -> None:
@@ -194,7 +241,7 @@ class Lock:
     """A lock that the synchronous client holds. In `with`, it is released at the end.
 
     The lock is lost when its lease ends or its key is deleted. A holder that was paused or cut off learns that only
-    afterwards. So writes that the lock protects need its `guard`.
+    afterwards. So writes that the lock protects need its `guard`. The end of the block raises LockLost then.
     """
 
     def __init__(self, lock: AsyncLock, run: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
@@ -209,8 +256,8 @@ class Lock:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        with leaving(self.lease.id):
+    def __exit__(self, kind: object, *_: object) -> None:
+        with _ending_block(self.key, has_raised=kind is not None):
             self.release()
 
     @property
@@ -228,7 +275,10 @@ class Lock:
         self._run(self._lock.lost())
 
     def release(self) -> None:
-        """Passes the lock on. It is no error if it has ended before. If this fails, it ends with its lease."""
+        """Passes the lock on. Raises LockLost if it was lost before. If this fails, the lock ends with its lease.
+
+        A second call does nothing.
+        """
         self._run(self._lock.release())
 
 

@@ -16,7 +16,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from . import contract
-from .contract import Bytes, Conditions, Values, to_key
+from .branches import Put, Puts
+from .contract import Bytes, Conditions, to_key
 from .increments import Increments
 
 TRIES_MAX = 120  # all orders of five keys; each try is an entry in the log
@@ -35,7 +36,7 @@ class Order(NamedTuple):
 class Orders:
     """Raises TypeError or ValueError for arguments that are no transaction."""
 
-    def __init__(self, when: Conditions, put: Values, delete: Iterable[Bytes], increment: Increments) -> None:
+    def __init__(self, when: Conditions, put: Puts, delete: Iterable[Bytes], increment: Increments) -> None:
         contract.check_parts(delete, when=when, put=put, increment=increment)
         self._given = Order(tuple(delete), tuple(put), tuple(increment), tuple(when))
         self._values = [*when.values(), *put.values()]
@@ -81,6 +82,8 @@ def _sorted(keys: Iterable[Bytes]) -> Sequence[Bytes]:
 
 
 def _size(item: object) -> int:
+    if isinstance(item, Put):
+        item = item.value
     if isinstance(item, str):
         item = item.encode(errors="replace")
     return len(item) if isinstance(item, bytes) else 0

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Mapping, Optional, Tuple, Type, Union
+from typing import Any, Mapping, NamedTuple, Optional, Tuple, Type, Union
 
 
 class Revision(int):
@@ -17,6 +17,33 @@ class CreateRevision:
     revision: int
 
 
+class Found(NamedTuple):
+    """What `get` found."""
+
+    value: Optional[bytes]
+    """`None` if the key is not there."""
+    mod_revision: Optional[Revision]
+    """The revision at which the key was last written; `None` if it is not there."""
+    revision: int
+    """The revision of the last write that the read saw."""
+    age: float
+    """How old the answer may be, in seconds: 0 unless it was asked for `stale`, `inf` if the node cannot tell."""
+
+    def __bool__(self) -> bool:
+        """Whether the key is there, even with an empty value."""
+        return self.value is not None
+
+
+class Entry(NamedTuple):
+    """A key of a listing."""
+
+    key: bytes
+    value: Optional[bytes]
+    """`None` if values were not asked for."""
+    mod_revision: Revision
+    """The revision at which the key was last written."""
+
+
 @dataclass(frozen=True)
 class Committed:
     """A write took effect, durably on a majority of the members."""
@@ -27,6 +54,12 @@ class Committed:
     """Whether the key was there before; of a transaction, whether any was that it changed."""
     incremented: Mapping[Union[str, bytes], int] = field(default_factory=dict, compare=False, repr=False)
     """The new values after `txn(increment=..)`, by the keys as they were given."""
+    held: Optional[bool] = field(default=True, compare=False, repr=False)
+    """False if `txn` has performed `otherwise`. `None` from `resolve`, which does not learn the branch."""
+    found: Mapping[Union[str, bytes], Found] = field(default_factory=dict, compare=False, repr=False)
+    """The results of `txn(get=..)`, by the keys as they were given. They show the state before the transaction."""
+    listed: Mapping[Union[str, bytes], list[Entry]] = field(default_factory=dict, compare=False, repr=False)
+    """The same for `txn(get_prefix=..)`."""
 
 
 @dataclass(frozen=True)
@@ -65,8 +98,17 @@ class NotCommitted(Failure):
 class ConditionFailed(NotCommitted):
     """The condition of a write did not hold."""
 
-    def __init__(self, message: str, revision: int, mod_revision: Optional[Revision], number: Optional[int]) -> None:
+    def __init__(
+        self,
+        message: str,
+        revision: int,
+        mod_revision: Optional[Revision],
+        number: Optional[int],
+        key: Optional[bytes] = None,
+    ) -> None:
         super().__init__("condition_failed", message, revision)
+        self.key = key
+        """The key of the condition; `None` from `resolve`, which does not know the write."""
         self.mod_revision = mod_revision
         """The revision at which the key was last written; `None` if it is not there."""
         self.number = number
@@ -98,11 +140,21 @@ class OutcomeLost(Failure):
         """`session_expired`, `answer_received`, `foreign_cluster` or `token_used`."""
 
 
+class ReadsLost(Failure):
+    """A transaction is committed, but the reads that did not fit into its answer could not be fetched."""
+
+    def __init__(self, committed: Committed, cause: Exception) -> None:
+        super().__init__(f"committed at revision {committed.revision}, but its reads could not be fetched: {cause}")
+        self.committed = committed
+
+
 class Unavailable(Failure):
     """A read was not served in time, or a session for writes could not be opened. Nothing was changed."""
 
-    def __init__(self, reason: str, message: str) -> None:
+    def __init__(self, reason: str, message: str, is_final: bool = False) -> None:
         super().__init__(message)
+        self.is_final = is_final
+        """True if the same request would be refused again."""
         self.reason = reason
         """One word for programs, as in the table of docs/reference/json.md."""
 

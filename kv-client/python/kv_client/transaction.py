@@ -17,7 +17,7 @@ Operation = Any
 Attach = Union[None, int, str]
 """The lease of a key that is put: none, the one with this id, `NEW_LEASE`, or with `KEPT` the one that it has."""
 KEPT = "k"
-AUTO = "auto"  # for `to_transaction`: `KEPT` for a key that a condition expects to exist, and otherwise none
+AUTO = "auto"  # for `from_write`: `KEPT` for a key that a condition expects to exist, and otherwise none
 
 
 @dataclass
@@ -54,7 +54,11 @@ def has_lease(key: bytes, lease: int) -> Any:
 
 
 def get(key: bytes) -> Operation:
-    return {"g": {"k": of_key(key), "n": 1}}
+    return get_range(of_key(key), 1)
+
+
+def get_range(keys: Any, limit: int) -> Operation:
+    return {"g": {"k": keys, "n": limit}}
 
 
 def put(key: bytes, value: bytes, attach: Attach = None) -> Operation:
@@ -85,15 +89,20 @@ def of_key(key: bytes) -> Any:
 # --- what users write ------------------------------------------------------------------------------------------------
 
 
-def to_transaction(
-    when: Conditions, puts: Values, deletes: Iterable[Bytes], attach: Attach, increment_count: int = 0
-) -> Transaction:
-    """The transaction of `txn` for `kv.commit`. Its puts get the lease `attach`."""
-    body = contract.txn(when, puts, deletes, increment_count)["t"]
+def to_transaction(when: Conditions, puts: Values, deletes: Iterable[Bytes], attach: Attach) -> Transaction:
+    """A transaction for `kv.commit` whose puts get the lease `attach`."""
+    return from_write(contract.txn(when, puts, deletes), attach, {})
+
+
+def from_write(operation: Any, attach: Attach, own: Mapping[bytes, Attach]) -> Transaction:
+    """Converts a transaction of `kv.write`. Its puts get their lease in `own`, or else `attach`."""
+    body = operation["t"]
     conditions = [to_condition(key, expected) for key, expected in body["i"]]
     tested = {key for key, expected in body["i"] if expected != "a"}
 
     def lease_of(key: bytes) -> Attach:
+        if key in own:
+            return own[key]
         if attach != AUTO:
             return attach
         return KEPT if key in tested else None
@@ -106,10 +115,6 @@ def to_cas(key: Bytes, condition: Condition, value: Bytes, attach: Attach) -> Tr
     """The transaction of `cas`. Unlike in others, both of its values may have the maximum size."""
     body = contract.cas(key, condition, value)["c"]
     return Transaction([to_condition(body["k"], body["e"])], [put(body["k"], body["v"], attach)])
-
-
-def keeps_lease(transaction: Transaction) -> bool:
-    return any("p" in operation and operation["p"]["l"] == KEPT for operation in transaction.then)
 
 
 def to_condition(key: bytes, expected: Any) -> Any:
@@ -143,6 +148,8 @@ class Performed(NamedTuple):
     """Those of the operations that were performed."""
     lease: Optional[int]
     """The new one."""
+    read_revision: int
+    """That of the state which its reads saw."""
 
     def existed(self) -> bool:
         """Whether any key was there before that was put or removed."""
@@ -163,7 +170,7 @@ def performed(reply: Mapping[str, Any]) -> Union[Performed, NotCommitted]:
     ((how, fields),) = reply.items()
     if how == "c":
         branch = fields["b"]
-        return Performed(Revision(fields["r"]), branch["h"], branch["r"], fields.get("l"))
+        return Performed(Revision(fields["r"]), branch["h"], branch["r"], fields.get("l"), fields["s"])
     if how == "j":
         revision, reason = fields["r"], fields["w"]
         return NotCommitted("rejected", f"refused at revision {revision}: {reason}", revision)

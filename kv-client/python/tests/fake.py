@@ -66,12 +66,12 @@ class Nodes:
     def get(self, argument):
         return {"r": len(self.writes), "a": "l"}
 
-    def range(self, argument):
-        return {"k": [], "r": len(self.writes), "a": "l"}
+    def read(self, argument):
+        return {"k": [], "n": 0, "r": len(self.writes), "c": 1, "a": "l"}
 
-    async def watch(self, argument):
+    async def changes(self, argument):
         await asyncio.sleep(argument["w"] / 1000)
-        return {"c": [], "r": argument["r"]}
+        return {"c": [], "r": argument["r"]["r"], "u": 1}
 
 
 class Connection:

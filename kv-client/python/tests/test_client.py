@@ -138,7 +138,9 @@ class Methods(unittest.TestCase):
         self.assertEqual(next(watch).value, b"after")
 
     def test_forgotten_changes_are_told(self):
-        before = self.kv.put("c", "").revision
+        before = self.kv.txn(put={"c": "", "c1": ""}).revision
+        with mock.patch("kv_client.pages.PAGE_KEYS", 1):
+            listing = self.kv.list("c")
         for _ in range(70):  # MiB; the nodes keep 64
             self.kv.put("c", bytes(1 << 20))
         # The nodes compact a little at a time, and any of them may serve the watch.
@@ -146,6 +148,7 @@ class Methods(unittest.TestCase):
         with self.assertRaises(kv_client.Compacted) as compacted:
             next(self.kv.watch("c", after=before))
         self.assertGreater(compacted.exception.after, before)
+        self.assertRaises(kv_client.Compacted, list, listing)
 
     def test_names_are_looked_up(self):
         port = cluster.endpoints.rpartition(":")[2]

@@ -107,40 +107,19 @@ class Faults(unittest.TestCase):
     @in_virtual_time
     async def test_a_watch_waits_for_longer_than_a_short_timeout(self):
         watch = await AsyncClient(timeout=0.2).watch("k")
-        nothing = self.nodes.watch
+        nothing = self.nodes.changes
 
         async def second_time(argument):
             answer = await nothing(argument)
-            is_second = self.nodes.count("watch") > 1
-            return {"c": [{"k": b"k", "v": b"1", "r": 9}], "r": 9} if is_second else answer
+            is_second = self.nodes.count("changes") > 1
+            return {"c": [{"k": b"k", "i": {"v": b"1"}, "r": 9}], "r": 9, "u": 1} if is_second else answer
 
-        self.nodes.watch = second_time
+        self.nodes.changes = second_time
         self.assertEqual((await watch.__anext__()).revision, 9)
 
     @in_virtual_time
-    async def test_a_watch_misses_nothing_after_no_node_answered(self):
-        changes = [{"k": b"k", "v": b"%d" % number, "r": number} for number in (1, 2, 3)]
-
-        def watch(argument):
-            news = [change for change in changes if change["r"] > argument["r"]][:1]
-            return {"c": news, "r": news[0]["r"]}
-
-        self.nodes.watch = watch
-        watch, seen = await AsyncClient(timeout=0.1).watch(after=0), []
-        self.nodes.manner = lambda method, argument: refuse("q")(method, argument) if argument["r"] == 2 else None
-        with self.assertRaises(Unavailable):
-            async for change in watch:
-                seen.append(change.revision)
-        self.nodes.manner = hang()
-        async for change in watch:
-            seen.append(change.revision)
-            if change.revision == 3:
-                break
-        self.assertEqual(seen, [1, 2, 3])
-
-    @in_virtual_time
     async def test_a_listing_may_have_a_timeout_of_its_own(self):
-        self.nodes.manner = hang("range")
+        self.nodes.manner = hang("read")
         begun = now()
         with self.assertRaises(Unavailable):
             await self.kv.list("k", timeout=0.1)

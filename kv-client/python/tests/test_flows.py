@@ -255,10 +255,9 @@ class Functions(unittest.TestCase):
     @in_store
     async def test_bad_input_is_one_sentence(self, kv):
         await Flows(kv).start("one/1", "taken", 1)
-        with self.assertLogs("kv_client") as logs:
-            await Flows(kv).start("one/1", "taken", 2)
-        self.assertIn("flow taken was started with another input, which counts", str(logs.output))
+        await Flows(kv).start("one/1", "taken", 1)
         table = [
+            ("one/1", "taken", 2, flows.FlowError, "flow taken exists already, with another input"),
             ("two/1", "taken", 1, flows.FlowError, "flow taken exists already, with the kind one/1"),
             ("one/1", "a/b", 1, ValueError, "the name 'a/b' has the character '/'"),
             ("one/1", "", 1, ValueError, "a name has 1 to 200 bytes, not 0"),

@@ -12,7 +12,16 @@ from datetime import datetime, timezone
 from typing import Any
 from unittest import mock
 
-from kv_client import AsyncClient, ConditionFailed, NotAcquired, NotCommitted, Unavailable, candidates, history
+from kv_client import (
+    AsyncClient,
+    ConditionFailed,
+    LockLost,
+    NotAcquired,
+    NotCommitted,
+    Unavailable,
+    candidates,
+    history,
+)
 from kv_client.outcome import NoSuchMethod
 
 from .cluster import PROGRAMS, Cluster, until
@@ -100,7 +109,7 @@ class Locks(WithClient):
         asyncio.run(asyncio.wait_for(use(), 60))
 
     def test_the_guard_refuses_a_former_holder(self) -> None:
-        with self.kv.lock("guarded") as lock:
+        with self.assertRaises(LockLost), self.kv.lock("guarded") as lock:
             self.kv.txn(when={**lock.guard, "report": None}, put={"report": "first"})
             self.kv.delete(lock.key)
             self.kv.put(lock.key, "another candidate with the same key", lease=lock.lease)
@@ -108,16 +117,50 @@ class Locks(WithClient):
         self.assertEqual(self.kv.get("report").value, b"first")
 
     def test_a_holder_learns_that_its_key_was_deleted(self) -> None:
-        with self.kv.lock("deleted", ttl=600) as lock, self.kv.campaign("deposed", "a", ttl=600) as lead:
-            lead.proclaim("b")
-            for held in lock, lead:
-                self.assertFalse(held.is_lost)
-                self.kv.delete(held.key)
-                self.pool.submit(held.lost).result(20)
+        lock = self.kv.lock("deleted", ttl=600)
+        lead = self.kv.campaign("deposed", "a", ttl=600)
+        lead.proclaim("b")
+        for held, leave in (lock, lock.release), (lead, lead.resign):
+            self.assertFalse(held.is_lost)
+            self.kv.delete(held.key)
+            self.pool.submit(held.lost).result(20)
+            self.assertRaises(LockLost, leave)
+            leave()
+
+    @mock.patch("kv_client.lease.AsyncLease._lose_when", lambda _, gone: gone.cancel())
+    def test_a_loss_is_an_error_even_before_its_news_has_arrived(self) -> None:
+        with self.assertRaisesRegex(LockLost, "the lock 'late/news' was lost"), self.kv.lock("late/news") as lock:
+            self.kv.delete(lock.key)
+            self.kv.put("late/companion", "", lease=lock.lease)
+            self.assertFalse(lock.is_lost)
+        self.assertFalse(self.kv.get("late/companion"))
+
+    def test_a_loss_does_not_hide_the_exception_of_the_block(self) -> None:
+        with self.assertLogs("kv_client") as logs, self.assertRaises(KeyError), self.kv.lock("hidden") as lock:
+            self.kv.delete(lock.key)
+            raise KeyError
+        self.assertIn("the lock 'hidden' was lost", logs.output[0])
+
+    def test_a_release_inside_the_block_is_no_loss(self) -> None:
+        with self.kv.lock("early") as lock:
+            lock.release()
+
+    def test_an_asynchronous_block_reports_a_loss_too(self) -> None:
+        async def use() -> None:
+            async with AsyncClient(cluster.endpoints, timeout=20) as kv:
+                with self.assertRaises(LockLost):
+                    async with kv.campaign("async/lost", "a") as lead:
+                        await kv.delete(lead.key)
+                with self.assertLogs("kv_client"), self.assertRaises(KeyError):
+                    async with kv.lock("async/lost") as lock:
+                        await kv.delete(lock.key)
+                        raise KeyError
+
+        asyncio.run(use())
 
     @mock.patch("kv_client.waiting.waiters.LONG_POLLS_MAX", 0)
     def test_a_holder_without_a_long_poll_learns_it_too(self) -> None:
-        with self.kv.lock("unwatched", ttl=600) as lock:
+        with self.assertRaises(LockLost), self.kv.lock("unwatched", ttl=600) as lock:
             self.kv.delete(lock.key)
             self.pool.submit(lock.lost).result(20)
 
@@ -138,11 +181,12 @@ class Locks(WithClient):
 
     def test_a_release_that_fails_does_not_pass_for_the_outcome_of_the_block(self) -> None:
         refused = mock.AsyncMock(side_effect=NotCommitted("no_quorum", "not committed"))
-        with mock.patch.object(AsyncClient, "_revoke", refused), self.assertLogs("kv_client") as logs:
-            with self.kv.lock("unreleased"), self.kv.grant(30):
+        first, lease, second = self.kv.lock("unreleased"), self.kv.grant(30), self.kv.lock("unreleased too")
+        with mock.patch.object(AsyncClient, "_commit", refused), self.assertLogs("kv_client") as logs:
+            with first, lease:
                 pass
-            with self.assertRaises(ConditionFailed), self.kv.lock("unreleased too"):
-                self.kv.txn(when={"missing": "1"}, put={"missing": "2"})
+            with self.assertRaises(ConditionFailed), second:
+                self.kv.txn(when={"missing": None, second.key: None}, put={"missing": "2"})
         self.assertEqual(len(logs.output), 3)
 
     def test_the_command_takes_turns_with_this_client(self) -> None:
@@ -223,7 +267,7 @@ class History(WithClient):
         self.assertEqual(self.kv.get("past/a", revision=then), (b"a", then, then, 0))
         self.assertEqual(self.kv.get("past/a", revision=then, stale=True).value, b"a")
         self.assertIsNone(self.kv.get("past/d", revision=then).value)
-        with mock.patch.object(history, "PAGE_KEYS", 2):
+        with mock.patch("kv_client.pages.PAGE_KEYS", 2):
             listing = self.kv.list("past/", revision=then)
             self.assertEqual(([entry.value for entry in listing], listing.revision), ([b"a", b"b", b"c"], then))
         self.assertRaisesRegex(Unavailable, "does not exist yet", self.kv.get, "past/a", revision=then + 1000)

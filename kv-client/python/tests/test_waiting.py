@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from unittest import mock
 
-from kv_client import AsyncClient, AsyncLease, NotCommitted, OutcomeUnknown, Unavailable
+from kv_client import AsyncClient, AsyncLease, NotCommitted, OutcomeUnknown
 from kv_client.rpc.errors import Code, MethodError, Outcome, RpcError
 from kv_client.turns import IN_FLIGHT_MAX, WRITES_MAX, Turns
 
@@ -50,12 +50,12 @@ class WatchedNodes(Nodes):
 
     def _changes(self, keys: Any, after: int) -> list[Any]:
         revision = self.written.get(keys["f"], 0)
-        return [{"k": keys["f"], "v": b"", "r": revision}] if revision > after else []
+        return [{"k": keys["f"], "i": {"v": b""}, "r": revision}] if revision > after else []
 
-    async def watch(self, argument: Any) -> Any:
-        if not self._changes(argument["k"], argument["r"]):
+    async def changes(self, argument: Any) -> Any:
+        if not self._changes(argument["k"], argument["r"]["r"]):
             await self._hold(argument["w"])
-        return {"c": self._changes(argument["k"], argument["r"]), "r": self.revision}
+        return {"c": self._changes(argument["k"], argument["r"]["r"]), "r": self.revision, "u": 1}
 
     async def wait(self, argument: Any) -> Any:
         known = self.sets.setdefault(argument["s"], RangeSet())
@@ -103,9 +103,11 @@ class Watches(unittest.TestCase):
         changes = await asyncio.wait_for(asyncio.gather(*self.tasks), 1)
         self.assertEqual([change.key for change in changes], self.keys)
 
-    async def all_fail_in_time(self) -> None:
-        errors = await asyncio.wait_for(asyncio.gather(*self.tasks, return_exceptions=True), 8)
-        self.assertEqual({type(error) for error in errors}, {Unavailable})
+    async def all_log_the_outage_in_time(self) -> None:
+        with self.assertLogs("kv_client") as logs:
+            await asyncio.sleep(8)
+        self.assertEqual(len(logs.output), COUNT)
+        self.assertFalse(any(task.done() for task in self.tasks))
 
     async def calls_in(self, seconds: float) -> int:
         before = len(self.nodes.calls)
@@ -136,27 +138,37 @@ class Watches(unittest.TestCase):
         await self.all_are_told()
 
     @in_virtual_time
-    async def test_cancelled_waiters_leave_the_set_and_miss_nothing(self) -> None:
+    async def test_cancelled_waiters_miss_nothing(self) -> None:
         await self.begin()
         for task in self.tasks:
             task.cancel()
+        self.change_all()
+        await asyncio.sleep(1)
+        self.assertEqual(self.nodes.sets, {})
+        self.assertEqual(await self.calls_in(20), 0)
+        self.wait_again()
+        await self.all_are_told()
+
+    @in_virtual_time
+    async def test_closed_watches_leave_the_set(self) -> None:
+        await self.begin()
+        for watch in self.watches:
+            watch.close()
+        ends = await asyncio.wait_for(asyncio.gather(*self.tasks, return_exceptions=True), 0.1)
+        self.assertEqual({type(end) for end in ends}, {StopAsyncIteration})
         await asyncio.sleep(0.1)
         self.assertEqual(self.nodes.sets, {})
         self.assertEqual(await self.calls_in(20), 0)
-        self.change_all()
-        self.wait_again()
-        await self.all_are_told()
-        self.assertEqual(self.nodes.sets, {})
 
     @in_virtual_time
-    async def test_silence_is_reported_soon_and_nothing_is_missed(self) -> None:
+    async def test_silence_is_logged_soon_and_nothing_is_missed(self) -> None:
         await self.begin()
-        self.nodes.manner = hang("watch", "wait")
+        self.nodes.manner = hang("changes", "wait")
         with mock.patch.object(Connection, "heard", now()):
-            await self.all_fail_in_time()
+            await self.all_log_the_outage_in_time()
         self.nodes.manner = hang()
         self.change_all()
-        self.wait_again()
+        await asyncio.sleep(6)  # The calls that hang take that long.
         await self.all_are_told()
 
     @in_virtual_time
@@ -200,9 +212,9 @@ class Watches(unittest.TestCase):
         self.nodes.wait = mock.Mock(side_effect=MethodError({"dn": {"w": "unknown method"}}))
         await self.begin()
         self.assertFalse(any(task.done() for task in self.tasks))
-        self.nodes.manner = hang("watch")
+        self.nodes.manner = hang("changes")
         with mock.patch.object(Connection, "heard", now()):
-            await self.all_fail_in_time()
+            await self.all_log_the_outage_in_time()
 
     @in_virtual_time
     async def test_a_close_ends_all_waits(self) -> None:

@@ -1,11 +1,27 @@
 """A program with types: it is checked, not run."""
 
+import asyncio
 import time
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Dict, List, Optional
 
-from kv_client import AsyncClient, Change, Client, Committed, Entry, Holder, Lease, Revision, Version, flows
+from kv_client import (
+    AsyncClient,
+    AsyncLock,
+    AsyncWatch,
+    Branch,
+    Change,
+    Client,
+    Committed,
+    Entry,
+    Holder,
+    Lease,
+    Put,
+    Revision,
+    Version,
+    flows,
+)
 
 
 def use(kv: Client) -> Optional[bytes]:
@@ -56,7 +72,31 @@ async def cancel_all(client: flows.Flows) -> None:
 
 
 async def use_asyncio(kv: AsyncClient) -> List[bytes]:
-    return [entry.key async for entry in await kv.list("a")]
+    return [entry.key async for entry in await kv.list("a")] + [entry.key async for entry in kv.list("a", limit=1)]
+
+
+async def use_asyncio_without_await(kv: AsyncClient, client: flows.Flows) -> List[Change]:
+    async with kv.lock("jobs") as lock, kv.campaign("boss", "me") as lead, kv.grant(30) as lease:
+        await kv.txn(when=lock.guard, put={"a": Put("1", lease=lease)})
+        await lead.proclaim("still me")
+    held: AsyncLock = await asyncio.create_task(kv.lock("jobs"))
+    await held.release()
+    versions: List[Version] = [version async for version in kv.history("a")]
+    leaders: List[Holder] = [leader async for leader in kv.observe("boss", timeout=1)]
+    ids: List[str] = [status.id async for status in client.list()]
+    awaited: AsyncWatch = await kv.watch(ids[0], after=versions[0].revision)
+    awaited.close()
+    async with kv.watch(key=leaders[0].key) as watch:
+        async for changes in watch.transactions():
+            return changes
+    return [change async for change in kv.watch("a")]
+
+
+def use_branches(kv: Client) -> List[Entry]:
+    done = kv.txn(when={"a": None}, put={"a": Put("1", ttl=5), "b": "2"}, otherwise=Branch(get=["a"], get_prefix=["b"]))
+    with kv.watch(key="a", timeout=1) as watch:
+        changes: List[Change] = next(watch.transactions())
+    return done.listed["b"] if done.found["a"].value == changes[0].value else []
 
 
 async def trip(flow: flows.Flow, to: str) -> int:

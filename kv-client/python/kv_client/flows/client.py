@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 from typing import Any, AsyncIterator, Iterable, Mapping, Optional, Union
 
 from ..asynchronous import AsyncClient
+from ..awaitables import as_iterator
 from ..outcome import NotCommitted, Unavailable
 from ..transaction import Transaction, absent, get, put, to_ttl_ms
 from . import data, status
@@ -24,8 +24,6 @@ DAY = 86_400.0  # seconds
 PATIENCE_MIN = 1.0  # seconds
 FINAL = ("compacted", "denied", "empty_key", "foreign_cluster", "too_large", "too_many_keys")
 """Reasons for which the store would refuse the same request again."""
-
-log = logging.getLogger("kv_client")
 
 
 class Flows:
@@ -68,7 +66,10 @@ class Flows:
 
     async def run(self, kind: str, id: str, input: Any = None, *, returns: Any = None) -> Outcome:
         """Starts a flow, unless its id is in use, and waits for its outcome. The same call again gets the same
-        outcome. `returns`: the type of the result; without it, a dataclass comes back as a dict."""
+        outcome, and one with another input raises FlowError.
+
+        `returns`: the type of the result; without it, a dataclass comes back as a dict.
+        """
         await self.start(kind, id, input)
         return await self.outcome(id, returns=returns)
 
@@ -76,7 +77,7 @@ class Flows:
         """Starts a flow, unless its id is in use. Returns when it is saved: it will run, whatever happens to this
         process. Continues while no node answers.
 
-        The input of the first call counts. If it was another one, that is logged.
+        Raises FlowError if the id is in use with another kind or input.
         """
         _check_kind(kind)
         check_name(id)
@@ -109,8 +110,9 @@ class Flows:
             await asyncio.sleep(RETRY_PAUSE)
         if found["kind"] != kind:
             raise FlowError(f"flow {id} exists already, with the kind {found['kind']}")
+        # The records of the first releases have no fingerprint.
         if found.get("input") not in (None, flow["input"]):
-            log.warning("flow %s was started with another input, which counts", id)
+            raise FlowError(f"flow {id} exists already, with another input")
 
     async def outcome(self, id: str, *, returns: Any = None) -> Outcome:
         """Waits until a flow has ended or is stuck. Continues while no node answers, and while there is no such
@@ -160,6 +162,7 @@ class Flows:
         except ValueError as error:
             raise FlowError(f"flow {id} cannot be read: {error}") from None
 
+    @as_iterator
     async def list(
         self, *, state: Union[str, Iterable[str], None] = None, kind: Optional[str] = None
     ) -> AsyncIterator[Status]:

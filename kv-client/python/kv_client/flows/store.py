@@ -108,7 +108,7 @@ class Store:
     async def changes(self, cursor: Cursor, before: bool = True) -> List[ItemChange]:
         """Waits for the next changes, and moves the cursor past them. `before`: with the states before them."""
         reply = await self.client._changes(cursor, before=before)
-        cursor.advance(reply["r"])
+        cursor.advance(reply)
         return [ItemChange(it["k"], _found(it.get("i")), _found(it.get("p")), it["r"]) for it in reply["c"]]
 
     async def until(self, key: bytes, check: Callable[[Optional[Item]], Optional[T]]) -> T:

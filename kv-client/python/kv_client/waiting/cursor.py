@@ -15,6 +15,7 @@ class Progress:
     """A revision up to which many ranges have no change."""
 
     revision: int = 0
+    cluster: int | None = None
 
 
 class Cursor:
@@ -32,13 +33,16 @@ class Cursor:
 
     @property
     def at(self) -> At:
-        return {"c": self._cluster, "r": self.revision}
+        return {"c": self._cluster or self._shared.cluster, "r": self.revision}
 
-    def advance(self, revision: int) -> None:
-        self._revision = max(self._revision, revision)
+    def advance(self, reply: Mapping[str, Any]) -> None:
+        """Moves past a reply of `kv.changes`. From then on, another cluster refuses the cursor."""
+        self._cluster = reply["u"]
+        self._revision = max(self._revision, reply["r"])
 
     def attach(self, progress: Progress) -> None:
         """Makes the cursor advance with `progress`, until `detach`."""
+        self._cluster = self.at["c"]
         self._revision = self.revision
         self._shared = progress
 

@@ -172,6 +172,7 @@ class WaitSet:
         for id in reply["c"]:
             self._wake(id)
         self._progress.revision = reply["r"]
+        self._progress.cluster = reply["u"]
 
 
 def _take(ids: set[int], count: int) -> list[int]:

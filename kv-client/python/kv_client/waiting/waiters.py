@@ -19,15 +19,12 @@ Reply = Mapping[str, Any]
 
 
 class Query(NamedTuple):
-    """A wait with `kv.watch` or `kv.changes`. With `before`, the latter also returns the states before the changes."""
+    """A wait with `kv.changes`. With `before`, it also returns the states before the changes."""
 
-    method: str
     cursor: Cursor
     before: bool
 
     def request(self, wait_ms: int = WATCH_WAIT_MS) -> Mapping[str, Any]:
-        if self.method == "watch":
-            return {"k": self.cursor.keys, "r": self.cursor.revision, "w": wait_ms}
         return {"k": self.cursor.keys, "r": self.cursor.at, "w": wait_ms, "p": self.before}
 
 
@@ -41,12 +38,12 @@ class Waiters:
         self._polling = 0
         self._fetches = Gate()
 
-    async def changes(self, method: str, cursor: Cursor, before: bool) -> Reply:
+    async def changes(self, cursor: Cursor, before: bool) -> Reply:
         """Returns the next reply that has changes. Raises Unavailable or Compacted.
 
         The cursor advances only over revisions without changes, so a caller that is cancelled misses nothing.
         """
-        query = Query(method, cursor, before)
+        query = Query(cursor, before)
         while True:
             if self._polling < LONG_POLLS_MAX:
                 reply = await self._wait_alone(query)
@@ -57,13 +54,13 @@ class Waiters:
             if reply:
                 if reply["c"]:
                     return reply
-                cursor.advance(reply["r"])
+                cursor.advance(reply)
 
     async def _wait_alone(self, query: Query) -> Reply | None:
         self._polling += 1
         try:
-            # The short poll finds a node. It also keeps a caller that cancels every few seconds ahead of compaction.
-            reply: Reply | None = await self._poll(query.method, query.request())
+            # The short poll finds a node.
+            reply: Reply | None = await self._poll("changes", query.request())
             while reply and not reply["c"]:
                 reply = await self._long_poll_after(reply, query)
             return reply
@@ -83,11 +80,11 @@ class Waiters:
         return reply
 
     async def _long_poll_after(self, empty: Reply, query: Query) -> Reply | None:
-        query.cursor.advance(empty["r"])
-        return await self._long_polls.ask(query.method, query.request())
+        query.cursor.advance(empty)
+        return await self._long_polls.ask("changes", query.request())
 
     async def _fetch(self, query: Query, wait_ms: int) -> Reply:
         """Polls once. The timeout begins with the caller's turn, so any number of waiters may wake together."""
         async with self._fetches.passing():
-            reply: Reply = await self._poll(query.method, query.request(wait_ms))
+            reply: Reply = await self._poll("changes", query.request(wait_ms))
         return reply
