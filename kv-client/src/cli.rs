@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{EnumValueParser, PathBufValueParser};
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{ArgMatches, Args, Parser, Subcommand, ValueEnum};
 use kv_client::terminal;
 use rpc_core::plant;
 use tokio::signal::unix::{SignalKind, signal};
@@ -39,6 +39,8 @@ use self::common::context::Context;
 use self::common::{environment, settings, tcp_port};
 pub(crate) use self::io::exit::Exit;
 use self::io::input::{Endpoints, Trimmed};
+pub(crate) use self::io::job::front;
+use self::io::job::keeper;
 use self::io::{input, log, output};
 use self::keys::{batch, cas, delete, du, get, history, incr, list, put, resolve, ttl, txn};
 use self::locks::{elect, lease, lock};
@@ -207,6 +209,18 @@ enum Remote {
     Bench(bench::Bench),
 }
 
+impl Remote {
+    /// Returns whether it runs a command of the user.
+    fn runs_command(&self) -> bool {
+        match self {
+            Self::Lock(lock) => lock.runs_command(),
+            Self::Elect(elect) => elect.runs_command(),
+            Self::Watch(watch) => watch.runs_command(),
+            _ => false,
+        }
+    }
+}
+
 /// Commands that need neither a network nor a key.
 #[derive(Debug, Subcommand)]
 enum Local {
@@ -226,9 +240,9 @@ pub(crate) fn main() -> ! {
 
 fn run_command() -> Exit {
     let (exit, is_export_to_stdout) = match environment::parse() {
-        Ok(arguments) => {
+        Ok((arguments, matches)) => {
             let is_export_to_stdout = matches!(&arguments.command, Command::Remote(Remote::Export(export)) if export.is_to_stdout());
-            (run_parsed(arguments), is_export_to_stdout)
+            (run_parsed(arguments, &matches), is_export_to_stdout)
         }
         Err(exit) => (exit, environment::was_meant_as("export")),
     };
@@ -239,7 +253,16 @@ fn run_command() -> Exit {
     exit
 }
 
-fn run_parsed(Arguments { global, command }: Arguments) -> Exit {
+fn run_parsed(Arguments { mut global, command }: Arguments, matches: &ArgMatches) -> Exit {
+    if let Command::Remote(command) = &command {
+        // The front reads no file, which may be a pipe that can be read only once.
+        if command.runs_command() && !keeper::is_this_process() {
+            return front::run();
+        }
+        if let Err(exit) = settings::apply(&mut global, matches) {
+            return exit;
+        }
+    }
     log::start(global.quiet, global.verbose);
     match command {
         Command::Remote(command) => connect(global, command),
@@ -280,10 +303,8 @@ fn connect(global: Global, command: Remote) -> Exit {
 /// caught.
 async fn run(command: Remote, context: &Context) -> Exit {
     // These commands handle signals themselves: they release the lock, end the command that they run, or remove their keys.
-    let handles_signals = match &command {
-        Remote::Watch(watch) => watch.runs_command(),
-        command => matches!(command, Remote::Lock(_) | Remote::Elect(_) | Remote::Bench(_)),
-    };
+    let handles_signals =
+        command.runs_command() || matches!(command, Remote::Lock(_) | Remote::Elect(_) | Remote::Bench(_));
     let interrupted = async {
         if handles_signals || tokio::signal::ctrl_c().await.is_err() {
             std::future::pending::<()>().await;

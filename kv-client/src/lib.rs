@@ -25,6 +25,10 @@ pub use kv_client_protocol::into_bytes::IntoBytes;
 #[doc(inline)]
 pub use kv_client_requests::*;
 
+/// Name under which the command starts its own program again. [`run_command`] must handle that name too.
+#[cfg(feature = "embedded-cli")]
+pub const KEEPER_NAME: &str = cli::front::KEEPER_NAME;
+
 /// Runs the command `kv-client` with the arguments of this process, and ends it.
 #[cfg(feature = "embedded-cli")]
 pub fn run_command() -> ! {

@@ -1,8 +1,8 @@
 //! Arguments, output, signals, child processes and exit codes. Nothing here asks a cluster.
 
-pub(super) mod child;
 pub(super) mod exit;
 pub(super) mod input;
+pub(super) mod job;
 pub(super) mod json;
 pub(super) mod lease_id;
 pub(super) mod log;

@@ -44,24 +44,19 @@ async fn a_waiting_lock_reports_nodes_that_do_not_answer() {
 async fn the_whole_command_is_ended_before_its_lease() {
     let real = Real::start_with_history();
     // Both processes ignore SIGTERM.
-    let script = "trap '' TERM; (while :; do sleep 0.02; done) & echo $$; wait";
-    let (child, group) = started(&real, &["lock", "jobs", "--ttl", "3s", "--", "sh", "-c", script]).await;
-    assert!(is_running(&group));
+    let script = "trap '' TERM; (while :; do sleep 0.02; done) & echo $$,$!; wait";
+    let (child, processes) = started(&real, &["lock", "jobs", "--ttl", "3s", "--", "sh", "-c", script]).await;
+    assert!(is_running(&processes));
     let begun = real.runtime.now();
     real.table.set(1, Manner::Refuse(KvError::NoQuorum));
     ended(child.wait_with_output().await.unwrap()).says(9, "`jobs` is lost: ");
     // Two seconds until it is lost, half a second for the command, and the time for the release.
     assert!(real.runtime.now() - begun > Duration::from_secs(1));
-    // The whole group is killed.
-    real.until(|_| !is_running(&group)).await;
+    assert!(!is_running(&processes));
 }
 
-/// Returns whether a process group has a process that has not ended.
-fn is_running(group: &str) -> bool {
-    let listed = std::process::Command::new("ps").args(["-e", "-o", "pgid=,stat="]).output().unwrap();
-    let listed = String::from_utf8(listed.stdout).unwrap();
-    listed.lines().any(|line| {
-        let (id, state) = line.trim().split_once(' ').unwrap();
-        id == group && !state.trim().starts_with('Z')
-    })
+/// Returns whether any process of a list with commas has not ended.
+fn is_running(processes: &str) -> bool {
+    let listed = std::process::Command::new("ps").args(["-o", "stat=", "-p", processes]).output().unwrap();
+    String::from_utf8(listed.stdout).unwrap().lines().any(|state| !state.trim().starts_with('Z'))
 }

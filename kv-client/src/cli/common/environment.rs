@@ -1,21 +1,20 @@
-//! The command line, and the environment variables and the file that replace its global flags.
+//! The command line, and the environment variables that replace its global flags.
 
 use std::env;
 use std::ffi::OsString;
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 
-use super::settings;
 use crate::cli::io::{input, output};
 use crate::cli::usage::overview::with_overview;
 use crate::cli::usage::{hyphens, mistakes};
-use crate::cli::{Arguments, Command, Exit};
+use crate::cli::{Arguments, Exit};
 
-/// Parses the command line, and the environment and the settings file for missing flags. An empty variable counts
-/// as not set. Returns the exit if the command line was wrong, or asked for help.
-pub(crate) fn parse() -> Result<Arguments, Exit> {
+/// Parses the command line, and the environment for missing flags. An empty variable counts as not set. Returns the exit if
+/// the command line was wrong, or asked for help.
+pub(crate) fn parse() -> Result<(Arguments, ArgMatches), Exit> {
     let mut command = Arguments::command();
     let flags = command.get_arguments().filter_map(|flag| {
         let value = flag.get_env().and_then(env::var_os)?;
@@ -50,18 +49,14 @@ pub(crate) fn parse() -> Result<Arguments, Exit> {
         }
     });
     let parsed = parsed.and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
-    let (mut arguments, matches) = parsed.map_err(|error: clap::Error| {
+    parsed.map_err(|error: clap::Error| {
         // A closed stdout or stderr does not change the exit code.
         let _ = error.print();
         if let Some(name) = variable_of(&error, &command) {
             output::note(format_args!("the value comes from the environment variable {name}"));
         }
         if error.use_stderr() { Exit::Usage } else { Exit::Done }
-    })?;
-    if matches!(arguments.command, Command::Remote(_)) {
-        settings::apply(&mut arguments.global, &matches)?;
-    }
-    Ok(arguments)
+    })
 }
 
 /// Returns whether a command line that could not be parsed was meant to run this command.

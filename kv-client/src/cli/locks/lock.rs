@@ -15,7 +15,8 @@ use super::guarded;
 use super::hold::{self, Name, TtlFlag};
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
-use crate::cli::io::child::CommandLine;
+use crate::cli::io::job::CommandLine;
+use crate::cli::io::job::keeper::{self, Keeper};
 use crate::cli::io::signals::Signals;
 use crate::cli::io::{input, reader};
 
@@ -25,8 +26,9 @@ use crate::cli::io::{input, reader};
 /// interrupted.
 ///
 /// The command gets the fencing token in KV_LOCK_TOKEN, the key of the lock in KV_LOCK_KEY, and the lease in
-/// KV_LOCK_LEASE. If the lock is lost, the command is ended. A suspended machine, or the end of kv-client by
-/// SIGKILL, can prevent that. Only the token protects data then.
+/// KV_LOCK_LEASE. As with flock(1), it can use the terminal, and the lock passes on only when all its processes have ended.
+/// They are killed if the lock is lost, or if kv-client is killed. A suspended machine can prevent that, and only the token
+/// protects data then.
 ///
 /// To run a cron job on only one of several machines, give all of them the same line:
 ///
@@ -50,6 +52,10 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
+    pub(crate) fn runs_command(&self) -> bool {
+        !self.command.is_empty()
+    }
+
     pub(crate) async fn run(self, context: &Context) -> Exit {
         self.hold(context).await.unwrap_or_else(|exit| exit)
     }
@@ -61,12 +67,13 @@ impl Lock {
             let held = self.acquire(&name, &mut signals, reader::end(), context).await?;
             return Ok(hold::hold(held, "locked", &name, &mut signals, context).await);
         };
+        let mut keeper = Keeper::new(&mut signals, &context.runtime)?;
         if let Some(period) = self.once_per {
-            return self.run_once(command, period, &name, &mut signals, context).await;
+            return self.run_once(command, period, &name, &mut keeper, &mut signals, context).await;
         }
         // Stdout belongs to the command, which need not write anything.
         let held = self.acquire(&name, &mut signals, pending(), context).await?;
-        let ran = guarded::run(command, &held, &name, &mut signals, context).await;
+        let ran = guarded::run(command, &held, &name, &mut keeper, &mut signals, context).await;
         hold::release(held, &name, context).await;
         ran
     }
@@ -78,6 +85,7 @@ impl Lock {
         command: CommandLine<'_>,
         period: Duration,
         name: &Name,
+        keeper: &mut Keeper,
         signals: &mut Signals,
         context: &Context,
     ) -> Result<Exit, Exit> {
@@ -101,7 +109,7 @@ impl Lock {
                     None => return Ok(Exit::Done),
                 }
             }
-            guarded::run(command, &held, name, signals, context).await
+            guarded::run(command, &held, name, keeper, signals, context).await
         };
         let ran = run.await;
         hold::release(held, name, context).await;
@@ -129,5 +137,5 @@ impl Lock {
 
 /// Returns the value of the lock's key: a description of this process for others that wait.
 fn this_process() -> String {
-    format!("process {} on {}", std::process::id(), uname().nodename().to_string_lossy())
+    format!("process {} on {}", keeper::front_id(), uname().nodename().to_string_lossy())
 }

@@ -20,8 +20,8 @@ use self::hook::Hook;
 use super::follow::{self, Feed, Follow};
 use crate::cli::common::context::Context;
 use crate::cli::common::read::Metadata;
-use crate::cli::io::child::CommandLine;
 use crate::cli::io::input;
+use crate::cli::io::job::CommandLine;
 use crate::cli::io::output::{Fields, json, note};
 use crate::cli::keys::get::{PairObject, ValueObject};
 use crate::cli::usage::patterns;
@@ -158,7 +158,7 @@ impl Watch {
     }
 
     async fn run_for_each(&self, command: CommandLine<'_>, context: &Context) -> Result<Exit, Refusal> {
-        let mut hook = match Hook::new(command, self.debounce) {
+        let mut hook = match Hook::new(command, self.debounce, context) {
             Ok(hook) => hook,
             Err(exit) => return Ok(exit),
         };

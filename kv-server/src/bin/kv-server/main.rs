@@ -119,7 +119,7 @@ fn verb() -> Verb {
 
 fn main() -> ExitCode {
     #[cfg(feature = "client")]
-    if is_named("kv-client") {
+    if is_named("kv-client") || is_named(kv_client::KEEPER_NAME) {
         kv_client::run_command();
     }
     let _finish = output::Finish;

@@ -5,20 +5,21 @@ use std::ffi::OsStr;
 use std::future::{pending, poll_fn};
 use std::os::unix::ffi::OsStrExt as _;
 use std::pin::{Pin, pin};
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use kv_client::api::{Change, Item};
 use kv_client::{Refusal, terminal};
 use tokio::io::AsyncWrite as _;
-use tokio::process::{ChildStdin, Command};
+use tokio::process::ChildStdin;
 use tokio::select;
 
 use super::burst;
 use super::event::Event;
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
-use crate::cli::io::child::{self, CommandLine};
+use crate::cli::io::job::CommandLine;
+use crate::cli::io::job::keeper::Keeper;
 use crate::cli::io::output::{base64, note};
 use crate::cli::io::signals::{self, Signals};
 use crate::cli::watches::follow::{Feed, Following};
@@ -28,19 +29,30 @@ pub(super) struct Hook<'a> {
     command: CommandLine<'a>,
     /// Pause that ends a burst, if the command runs only for the last change of each.
     debounce: Option<Duration>,
+    keeper: Keeper,
     signals: Signals,
 }
 
 impl<'a> Hook<'a> {
     /// Checks the command, and catches signals from now on.
-    pub(super) fn new(command: CommandLine<'a>, debounce: Option<Duration>) -> Result<Self, Exit> {
+    pub(super) fn new(
+        command: CommandLine<'a>,
+        debounce: Option<Duration>,
+        context: &Context,
+    ) -> Result<Self, Exit> {
         command.check()?;
-        Ok(Self { command, debounce, signals: Signals::catch_ends()? })
+        let mut signals = Signals::catch_ends()?;
+        let keeper = Keeper::new(&mut signals, &context.runtime)?;
+        Ok(Self { command, debounce, keeper, signals })
     }
 
     /// Returns the output of `work`, unless a signal comes first.
     pub(super) async fn until_signal<T>(&mut self, work: impl Future<Output = T>) -> Result<T, Exit> {
-        self.signals.until(work).await
+        select! {
+            biased;
+            output = self.signals.until(work) => output,
+            never = self.keeper.reap() => match never {},
+        }
     }
 
     /// Runs the command for one change after the other, until `--limit` or a signal. The changes follow the
@@ -56,8 +68,8 @@ impl<'a> Hook<'a> {
         let mut after = (!has_initial).then_some(begin);
         let ended = 'watch: loop {
             let next = match self.debounce {
-                Some(pause) => self.signals.until(burst::last_of_next(&mut changes, pause, context)).await,
-                None => self.signals.until(changes.next(context)).await,
+                Some(pause) => self.until_signal(burst::last_of_next(&mut changes, pause, context)).await,
+                None => self.until_signal(changes.next(context)).await,
             };
             let next = match next {
                 Ok(Ok(Some(next))) => next,
@@ -89,30 +101,36 @@ impl<'a> Hook<'a> {
     /// Runs the command for a change, and returns its exit code.
     ///
     /// # Errors
-    /// Fails if the command cannot be started, or after a signal. That is passed on, and the command is awaited.
+    /// Fails if the command cannot be started, or after a signal. That is passed on, and all processes of the command
+    /// are awaited.
     async fn run_once(&mut self, event: &Event) -> Result<Exit, Exit> {
         self.signals.until(async {}).await?;
-        let (mut child, group) = self.command.start(|command| prepare(command, event))?;
-        let stdin = child.stdin.take();
+        let mut job = self.keeper.start(self.command, |command| prepare(command, event))?;
+        let stdin = job.stdin.take().and_then(|stdin| ChildStdin::from_std(stdin).ok());
         let mut feeding = pin!(async {
             feed(stdin, value(event.change.item.as_ref()).unwrap_or_default()).await;
             pending::<()>().await;
         });
-        let mut received = None;
-        let status = loop {
+        let mut ending = None;
+        let exit = loop {
+            let is_ending = ending.is_some();
+            // Otherwise the processes in the background run on, because a command may start a server.
+            let end = async { if is_ending { job.end().await } else { job.command_end().await } };
             select! {
                 biased;
-                signal = self.signals.next() => {
-                    group.send(signal);
-                    received = Some(signal);
+                received = self.signals.receive() => {
+                    job.pass_on(received);
+                    if received.is_ending() {
+                        ending = Some(received.signal);
+                    }
                 }
-                status = child.wait() => break status,
+                exit = end => break exit,
                 () = &mut feeding => {}
             }
         };
-        match received {
+        match ending {
             Some(signal) => Err(signals::interrupted(signal)),
-            None => Ok(child::exit_of(status)),
+            None => Ok(exit),
         }
     }
 }

@@ -1,0 +1,105 @@
+//! The process that the user has started. It runs the same command line again as the keeper, and stands in for that.
+
+use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{self, Command};
+use std::{env, thread};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use signal_hook::low_level::emulate_default_handler;
+
+use super::processes::{Processes, exit_of};
+use crate::cli::Exit;
+use crate::cli::io::platform;
+use crate::cli::io::signals::{self, Received};
+
+/// Name of the keeper. It is not that of the front, so that `pkill -9 kv-client` leaves one of them to end the job.
+pub(crate) const KEEPER_NAME: &str = "kv-keeper";
+/// Variable with the keeper's ends of the pipes for signals and for an early exit code, as in `3,6`.
+pub(super) const PIPES_VARIABLE: &str = "KV_KEEPER_PIPES";
+
+/// Starts the keeper, passes signals on to it, and returns its exit code.
+pub(crate) fn run() -> Exit {
+    stand_in()
+        .unwrap_or_else(|error| Exit::Failure.because(format_args!("cannot start {KEEPER_NAME}: {error}")))
+}
+
+fn stand_in() -> io::Result<Exit> {
+    let caught = signals::ending().chain(signals::FOR_THE_COMMAND).chain([Signal::CHILD]);
+    let mut caught = SignalsInfo::<WithRawSiginfo>::new(caught.map(Signal::as_raw))?;
+    platform::adopt_orphans()?;
+    let processes = Processes::from_now_on();
+    let (keeper, mut to_keeper, from_keeper) = start_keeper()?;
+    thread::Builder::new().spawn(move || exit_when_told(from_keeper))?;
+
+    let mut has_ctrl_c = false;
+    let status = loop {
+        if let Some(status) = reap(keeper) {
+            break status;
+        }
+        for info in caught.wait() {
+            let Some(signal) = Signal::from_named_raw(info.si_signo).filter(|it| *it != Signal::CHILD) else {
+                continue;
+            };
+            let received =
+                Received { signal, is_from_terminal: platform::is_from_terminal(signal, info.si_code) };
+            has_ctrl_c |= received.is_from_terminal && signal == Signal::INT;
+            // This fails only if the keeper has ended.
+            let _ = to_keeper.write_all(&[received.to_byte()]);
+        }
+    };
+
+    if status.signaled() {
+        // Nothing renews the lease any more.
+        while !processes.have_ended() {
+            processes.send(Signal::KILL);
+            let _ = wait(WaitOptions::empty());
+        }
+        return Ok(exit_of(status).because(format_args!("{KEEPER_NAME} was killed, so the command is too")));
+    }
+    if has_ctrl_c && status.exit_status() == Some(Exit::Interrupted.code()) {
+        // A shell ends its script only if the signal has also ended the command that it waits for.
+        emulate_default_handler(Signal::INT.as_raw())?;
+    }
+    Ok(exit_of(status))
+}
+
+fn start_keeper() -> io::Result<(Pid, PipeWriter, PipeReader)> {
+    let (signals, to_keeper) = io::pipe()?;
+    let (from_keeper, exit_code) = io::pipe()?;
+    for inherited in [signals.as_fd(), exit_code.as_fd()] {
+        fcntl_setfd(inherited, FdFlags::empty())?;
+    }
+    let keeper = Command::new(env::current_exe()?)
+        .arg0(KEEPER_NAME)
+        .args(env::args_os().skip(1))
+        .env(PIPES_VARIABLE, format!("{},{}", signals.as_raw_fd(), exit_code.as_raw_fd()))
+        .spawn()?;
+    Ok((Pid::from_child(&keeper), to_keeper, from_keeper))
+}
+
+/// Ends this process if the keeper sends an exit code. It does when the command has ended, but other processes have not.
+fn exit_when_told(mut from_keeper: PipeReader) {
+    let mut code = [0];
+    if from_keeper.read_exact(&mut code).is_ok() {
+        process::exit(code[0].into());
+    }
+}
+
+/// Reaps all children that have ended, as the first process of a container must. Returns the keeper's status if it is one.
+fn reap(keeper: Pid) -> Option<WaitStatus> {
+    while let Ok(Some((child, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+        if child == keeper && !status.stopped() {
+            return Some(status);
+        }
+        // The lease would end while the job runs.
+        if child == keeper && status.stopping_signal() == Some(Signal::STOP.as_raw()) {
+            let _ = kill_process(keeper, Signal::CONT);
+        }
+    }
+    None
+}
