@@ -10,8 +10,6 @@ mod documents;
 mod dotenv;
 mod etcd;
 pub(crate) mod folder;
-#[cfg(test)]
-mod incomplete_tests;
 mod json_object;
 mod json_parser;
 mod lines;
@@ -24,7 +22,6 @@ mod tests;
 mod text;
 mod toml;
 mod tree;
-mod variables;
 mod yaml;
 
 use std::path::Path;
@@ -35,6 +32,7 @@ pub(crate) use self::budget::{Budget, TooLarge};
 pub(crate) use self::content::{Content, Pair, SIZE_MAX, quoted};
 pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
+use self::dotenv::variables;
 pub(crate) use self::lines::LineWriter;
 pub(crate) use self::marks::FAILURE_MARK;
 pub(crate) use self::text::Encoding;

@@ -2,6 +2,8 @@
 //!
 //! The format has no specification. The rules here follow shells, Compose and python-dotenv.
 
+pub(super) mod variables;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};

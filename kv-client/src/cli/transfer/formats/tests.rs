@@ -1,6 +1,7 @@
 //! All formats from the outside: files as people save them, mistakes, and round trips.
 
 mod dotenv;
+mod incomplete;
 
 use std::fs;
 use std::os::unix::fs::symlink;

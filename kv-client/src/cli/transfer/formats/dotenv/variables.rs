@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{bail, ensure};
 
-use super::content::{Pair, quoted};
+use crate::cli::transfer::formats::content::{Pair, quoted};
 
 /// Returns an assignment for each pair, whose key must be the name of a variable.
-pub(super) fn write_keys(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn write_keys(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
     let mut text = String::new();
     for pair in pairs {
         let name = pair.key_text()?;
@@ -23,7 +23,7 @@ pub(super) fn write_keys(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Returns an assignment for each pair, for `export --env-names`: `db/host` becomes `DB_HOST`.
-pub(super) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn write(pairs: &[Pair]) -> anyhow::Result<Vec<u8>> {
     let mut text = String::new();
     let mut keys_by_name = BTreeMap::new();
     for pair in pairs {
