@@ -208,7 +208,7 @@ fn jepsen_log_that_makes_no_sense_is_refused() {
         (line("0 :ok :read 1"), "line 1: process 0 has no operation open"),
         (line("0 :invoke :read nil") + &line("0 :invoke :read nil"), "line 2: process 0 still has"),
         (line("0 :invoke :cas 1 2"), "line 1: a cas needs [from to]"),
-        (line("0 :invoke :write x"), "line 1: \"x\" is not a number"),
+        (line("0 :invoke :write x"), "line 1: the value is not a number"),
         (line("0 :invoke :write 1") + &line("0 :ok :read 1"), "line 2: a write cannot return :ok :read"),
         (line("0 :invoke"), "line 1: an event of a process needs"),
     ] {

@@ -196,6 +196,7 @@ mod tests {
                     let mut used = KeyUse::default();
                     used.keys = keys.split(' ').map(str::to_owned).collect();
                     used.old_count = old_count;
+                    used.user_files = Some(Vec::new());
                     Answer::Keys(used)
                 });
             Node { address: format!("n{index}"), reached_at: None, answer }
@@ -217,6 +218,8 @@ mod tests {
         ] {
             assert_eq!(survey(&nodes).obstacle().as_deref(), expected);
         }
+        let unchecked = Survey { old_users: None, ..survey(&[both, both]) };
+        assert_eq!(unchecked.obstacle().as_deref(), Some("no node reports the key files of users"));
         assert!(survey(&[both, both]).is_uniform() && !survey(&[both, None]).is_uniform());
     }
 }
