@@ -144,7 +144,7 @@ impl Job<'_> {
         loop {
             while let Some((child, status)) = ended_child() {
                 if child == self.command {
-                    self.exit.get_or_insert(exit_of(status));
+                    self.exit.get_or_insert_with(|| exit_of(status));
                 }
             }
             if let Some(exit) = self.exit {
