@@ -6,6 +6,7 @@ pub(super) mod job;
 pub(super) mod json;
 pub(super) mod lease_id;
 pub(super) mod log;
+pub(super) mod marks;
 pub(super) mod output;
 pub(super) mod password;
 pub(super) mod pasted;

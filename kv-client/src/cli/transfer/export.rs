@@ -14,10 +14,11 @@ use kv_client::api::{At, Consistency, Item, KeyRange, KvError, PAGE_KEYS_MAX, Re
 use serde::Serialize;
 
 use super::bulk::{self, counted};
-use super::formats::{self, FAILURE_MARK, FileFormat, LineWriter, Pair, folder, quoted};
+use super::formats::{self, FileFormat, LineWriter, Pair, folder, quoted};
 use super::leased::{self, Leased};
 use crate::cli::common::context::Context;
 use crate::cli::io::input;
+use crate::cli::io::marks::FAILURE_MARK;
 use crate::cli::io::output::{json, note, print_line, print_while_read};
 use crate::cli::io::staged::{Kind, Staged};
 use crate::cli::usage::patterns;

@@ -13,7 +13,6 @@ pub(crate) mod folder;
 mod json_object;
 mod json_parser;
 mod lines;
-mod marks;
 mod nesting;
 mod properties;
 mod record;
@@ -34,8 +33,8 @@ pub(crate) use self::csv::Columns;
 pub(crate) use self::detect::FileFormat;
 use self::dotenv::variables;
 pub(crate) use self::lines::LineWriter;
-pub(crate) use self::marks::FAILURE_MARK;
 pub(crate) use self::text::Encoding;
+use crate::cli::io::marks::{self, FAILURE_MARK};
 use crate::cli::io::pasted::{self, Artifact};
 
 /// Options with which a file is read.

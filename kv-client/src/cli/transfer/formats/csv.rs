@@ -10,9 +10,9 @@ use bytes::Bytes;
 use csv::{ReaderBuilder, StringRecord, Writer};
 
 use super::content::{Content, Pair, quoted};
-use super::marks::{self, Mark, OpenExports};
 use super::text::is_fragile;
 use crate::cli::io::lease_id::LeaseId;
+use crate::cli::io::marks::{self, Mark, OpenExports};
 use crate::cli::io::output::{base64, from_base64};
 
 /// Way to find the keys and values in a table.

@@ -9,7 +9,8 @@ use clap::ValueEnum;
 
 use super::json_parser::Parser;
 use super::tree::{Kind, Member};
-use super::{csv, dotenv, lines, marks};
+use super::{csv, dotenv, lines};
+use crate::cli::io::marks;
 use crate::cli::io::output::from_base64;
 
 /// Format of keys and values in a file.

@@ -6,9 +6,9 @@ use serde::Serialize;
 
 use super::content::{Content, Pair, quoted};
 use super::json_parser::Parser;
-use super::marks::{self, Mark, OpenExports};
 use super::record::Record;
 use crate::cli::io::lease_id::LeaseId;
+use crate::cli::io::marks::{self, Mark, OpenExports};
 use crate::cli::keys::get::PairObject;
 
 #[derive(Serialize)]

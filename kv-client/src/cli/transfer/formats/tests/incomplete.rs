@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use crate::cli::io::marks::FAILURE_MARK;
 use crate::cli::transfer::formats::FileFormat::{
     self, Consul, Csv, Env, Etcd, Json, Jsonl, Properties, Toml, Yaml,
 };
-use crate::cli::transfer::formats::{Columns, FAILURE_MARK, Options, Pair, read, write};
+use crate::cli::transfer::formats::{Columns, Options, Pair, read, write};
 
 const FORMATS: [FileFormat; 9] = [Jsonl, Json, Yaml, Toml, Properties, Env, Csv, Consul, Etcd];
 

@@ -7,7 +7,7 @@
 use anyhow::{bail, ensure};
 
 /// Name of the field or column that holds a mark.
-pub(super) const FIELD: &str = "kv_export";
+pub(crate) const FIELD: &str = "kv_export";
 
 /// End of the output of an export that has failed. It also shows a failure before the first key, among the outputs of
 /// several exports. To a shell, which drops the NUL byte, the rest is a syntax error.
@@ -17,13 +17,13 @@ const START_COMMENT: &str = "# start of kv-client export";
 const END_COMMENT: &str = "# end of kv-client export";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mark {
+pub(crate) enum Mark {
     Start,
     End,
 }
 
 impl Mark {
-    pub(super) fn parse(word: &str) -> anyhow::Result<Self> {
+    pub(crate) fn parse(word: &str) -> anyhow::Result<Self> {
         match word {
             "start" => Ok(Self::Start),
             "end" => Ok(Self::End),
@@ -31,7 +31,7 @@ impl Mark {
         }
     }
 
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Start => "start",
             Self::End => "end",
@@ -41,10 +41,10 @@ impl Mark {
 
 /// Number of exports in an input that have started, and have not ended yet.
 #[derive(Debug, Default)]
-pub(super) struct OpenExports(usize);
+pub(crate) struct OpenExports(usize);
 
 impl OpenExports {
-    pub(super) fn add(&mut self, mark: Mark) {
+    pub(crate) fn add(&mut self, mark: Mark) {
         match mark {
             Mark::Start => self.0 += 1,
             // A failure never takes the start away. A filter does, on purpose.
@@ -53,14 +53,14 @@ impl OpenExports {
     }
 
     /// Fails if an export has no end. `start` tells the user where its start is marked.
-    pub(super) fn check(&self, start: &str) -> anyhow::Result<()> {
+    pub(crate) fn check(&self, start: &str) -> anyhow::Result<()> {
         ensure!(self.0 == 0, "the export is cut off; if you removed its end on purpose, also remove {start}");
         Ok(())
     }
 }
 
 /// Returns `body` between the comments that mark an export. The first one names the format.
-pub(super) fn between_comments(format: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn between_comments(format: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
     // A value may be a whole export. Half of one would make this export look cut off, or hide that it is.
     let text = String::from_utf8_lossy(body);
     let is_balanced = text.matches(START_COMMENT).count() == text.matches(END_COMMENT).count();
@@ -74,7 +74,7 @@ pub(super) fn between_comments(format: &str, body: &[u8]) -> anyhow::Result<Vec<
 }
 
 /// Fails if a text has the first comment of an export, but not the last one.
-pub(super) fn check_comments(text: &str) -> anyhow::Result<()> {
+pub(crate) fn check_comments(text: &str) -> anyhow::Result<()> {
     let mut open = OpenExports::default();
     // After a cut inside a line, `cat` puts the start of the next export into that line.
     for (offset, _) in text.match_indices('#') {
@@ -88,6 +88,6 @@ pub(super) fn check_comments(text: &str) -> anyhow::Result<()> {
 }
 
 /// Returns the name of the format, if the text begins with the comment of an export.
-pub(super) fn format_name(text: &str) -> Option<&str> {
+pub(crate) fn format_name(text: &str) -> Option<&str> {
     text.lines().next()?.strip_prefix(START_COMMENT)?.trim().strip_circumfix('(', ')')
 }
