@@ -255,6 +255,11 @@ fn run_command() -> Exit {
 
 fn run_parsed(Arguments { mut global, command }: Arguments, matches: &ArgMatches) -> Exit {
     if let Command::Remote(command) = &command {
+        // After an unset variable, `lock` would hold its lock forever.
+        let may_run = matches!(command, Remote::Lock(_) | Remote::Elect(_) | Remote::Watch(_));
+        if may_run && std::env::args_os().skip_while(|word| word != "--").count() == 1 {
+            return Exit::Usage.because("no command follows `--`");
+        }
         // The front reads no file, which may be a pipe that can be read only once.
         if command.runs_command() && !keeper::is_this_process() {
             return front::run();

@@ -30,6 +30,9 @@ UNSET_VARIABLES = [
     'mv app/a "$unset"',
     'import earlier.jsonl --delete --prefix "$unset"',
     'revert "$unset" --to "$before" --yes',
+    'put app/a - <<<"$unset"',
+    "lock job -- $unset",
+    "watch app/ -- $unset",
     'lease revoke "$unset"',
     'flow cancel "$unset"',
     'flow cancel --text "$unset"',
@@ -135,3 +138,8 @@ def test_a_failed_pipe_or_cut_off_input_changes_nothing(rig: Rig, store: Store) 
     for command, text in ("batch", batch), ("txn", json.dumps({"delete": ["app/a", "app/b"]})):
         lines.append(f"printf %s {shlex.quote(text[:-4])} | kv {command}")
     store.refuses(lines)
+
+
+def test_an_incomplete_export_replaces_no_value(store: Store) -> None:
+    exports = ["--fromat env", "--format env", "| head -n 1", "--strip-prefix --format env | head -n 2"]
+    store.refuses([f"kv export app/ {export} | kv put app/a -" for export in exports])

@@ -46,6 +46,7 @@ async fn mistaken_names_change_nothing() {
     real.run(&["mv", "app/a", "new/"]).await.says(2, "give the whole new key");
     real.run(&["mv", "app/a", "app/a"]).await.says(2, "the same");
     real.run(&["mv", "--prefix", "app/", "new"]).await.says(2, "`app/key` would become `newkey`");
+    real.run(&["mv", "--prefix", "app", "new/"]).await.says(2, "`app/key` would become `new//key`");
     real.run(&["mv", "--prefix", "app/", "app/v1/"]).await.says(2, "`app/v1/a` would also begin with `app/`");
     real.run(&["cp", "app/a", &"k".repeat(5_000)]).await.says(8, "the new name of `app/a`");
     assert_eq!(real.table.calls(1, "commit"), 0);
@@ -144,6 +145,7 @@ async fn the_keys_of_locks_are_left_alone() {
     real.run(&["cp", "--prefix", "app/", "copy/"]).await.says(0, "");
     let done = real.run(&["mv", "--prefix", "app/", "new/"]).await;
     assert!(done.code == Some(0) && done.text().contains("1 key of locks left alone"), "{done:?}");
+    real.run(&["mv", "--prefix", "app/", "new/"]).await.says(3, "only keys of locks");
     assert_eq!(real.table.keys(), ["app/lock/1f", "copy/port", "new/port"]);
 }
 

@@ -429,3 +429,27 @@ async fn all_keys_are_reverted_only_by_name_and_without_the_records_of_flows() {
     real.run(&["revert", "flows/", "--to", &revision, "--yes"]).await.says(0, "1 to change");
     assert_eq!(real.run(&["list", "--values"]).await.text(), "flows/active/1\tstep 1\n");
 }
+
+#[tokio::test]
+async fn an_input_without_data_deletes_nothing() {
+    let real = Real::start_with_history();
+    set(&real, "app/port", Some(b"80"), None);
+    set(&real, "app/report.last-run", Some(b"2027-01-01T00:00:00.000Z"), None);
+    let sync = ["import", "--prefix", "app/", "--delete", "--leased", "skip"];
+    real.run_with(&sync, "{\"message\":\"Not Found\"}\n").await.says(2, "looks like an error message");
+    real.run_with(&sync, "{\"key\":\"a\",\"value\":\"1\",\"lease\":\"1f\"}\n")
+        .await
+        .says(2, "because of a lease");
+
+    let folder = tempfile::tempdir().unwrap();
+    let unfinished = folder.path().join(".kv-client-1f.part");
+    std::fs::create_dir(&unfinished).unwrap();
+    std::fs::write(unfinished.join("half"), "1").unwrap();
+    std::fs::write(folder.path().join(".gitkeep"), "").unwrap();
+    real.run(&[&sync[..], &[folder.path().to_str().unwrap()]].concat()).await.says(2, "it has no keys");
+    real.run(&[&sync[..], &[unfinished.to_str().unwrap()]].concat()).await.says(2, "unfinished export");
+    assert_eq!(real.table.calls(1, "commit"), 0);
+
+    real.run_with(&sync, "{\"message\":\"Welcome\",\"port\":81}\n").await.says(0, "");
+    assert_eq!(real.table.keys(), ["app/message", "app/port", "app/report.last-run"]);
+}

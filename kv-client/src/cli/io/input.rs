@@ -19,6 +19,7 @@ pub(crate) use kv_client::settings_file::trim;
 use kv_client::{Endpoint, KeySource, period, settings_file};
 use rpc_core::driver::text_file;
 
+use super::marks;
 use crate::cli::Exit;
 
 /// Parser that calls `P` with the [trimmed](trim) text.
@@ -108,15 +109,21 @@ pub(crate) fn bound(argument: OsString, name: &str) -> Result<Bytes, Exit> {
 }
 
 /// Reads a value to store, as [`any_value`] does. Only the argument itself may be empty, because a command that fails
-/// before a pipe usually prints nothing.
+/// before a pipe usually prints nothing, and `echo` prints one newline for an unset variable.
 pub(crate) fn value(argument: OsString) -> Result<Bytes, Exit> {
-    let is_typed_empty = argument.is_empty();
-    let source = if argument == "-" { "stdin" } else { "the file after `@`" };
+    let source = match argument.as_encoded_bytes() {
+        b"-" => "stdin",
+        [b'@', ..] => "the file after `@`",
+        _ => return any_value(argument),
+    };
     let value = any_value(argument)?;
-    if value.is_empty() && !is_typed_empty {
+    if matches!(&value[..], b"" | b"\n" | b"\r\n") {
         return Err(Exit::Usage.because(format_args!(
             "nothing was sent: {source} is empty; for an empty value, pass \"\" as the argument"
         )));
+    }
+    if marks::is_incomplete_export(&value) {
+        return Err(Exit::Usage.because(format_args!("nothing was sent: {source} is an incomplete export")));
     }
     Ok(value)
 }

@@ -91,3 +91,13 @@ pub(crate) fn check_comments(text: &str) -> anyhow::Result<()> {
 pub(crate) fn format_name(text: &str) -> Option<&str> {
     text.lines().next()?.strip_prefix(START_COMMENT)?.trim().strip_circumfix('(', ')')
 }
+
+/// Returns whether a value is the output of an export that has failed, or was cut off.
+pub(crate) fn is_incomplete_export(value: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(value);
+    let field = |mark: Mark| format!("\"{FIELD}\":\"{}\"", mark.word());
+    let first_line = text.lines().next().unwrap_or_default();
+    let is_cut_json = first_line.contains(&field(Mark::Start)) && !text.contains(&field(Mark::End));
+    let is_cut_text = first_line.starts_with(START_COMMENT) && check_comments(&text).is_err();
+    text.ends_with(FAILURE_MARK) || is_cut_json || is_cut_text
+}

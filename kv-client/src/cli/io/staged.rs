@@ -108,6 +108,11 @@ impl Drop for Staged {
     }
 }
 
+/// Returns whether a file or a folder has the name that it has until it is complete.
+pub(crate) fn is_unfinished(name: &[u8]) -> bool {
+    name.starts_with(b".kv-client-") && name.ends_with(b".part")
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;

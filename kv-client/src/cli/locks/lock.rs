@@ -10,6 +10,7 @@ use clap::Args;
 use kv_client::HeldLock;
 use rustix::system::uname;
 
+pub(crate) use self::once_per::LAST_RUN_SUFFIX;
 use self::once_per::Turn;
 use super::guarded;
 use super::hold::{self, Name, TtlFlag};

@@ -162,9 +162,22 @@ impl Import {
         };
         let keys = content.pairs.len();
         content.pairs.retain(|pair| !leased::is_left_out(&pair.key, pair.lease, self.leased));
+        if content.pairs.is_empty() && !deletes.is_empty() {
+            return Err(Exit::Usage.because(format_args!(
+                "nothing was written: all keys of {} are left out because of a lease",
+                self.name()
+            )));
+        }
         let counts =
             Counts { keys, leased: keys - content.pairs.len(), delete: deletes.len(), ..Counts::default() };
         let found = compare(&content.pairs, context).await.map_err(refused)?;
+        if !deletes.is_empty() && is_error_message(&self.prefix(), &content.pairs, &found) {
+            return Err(Exit::Usage.because(format_args!(
+                "nothing was written: {} looks like an error message, and shares no key with the store. If it is \
+                 data, import it without --delete first",
+                self.name()
+            )));
+        }
         let mut plan = self.plan(content.pairs, &found, counts)?;
         // The deletes come last, so that a key that the file has renamed is not missing for long.
         plan.changes.extend(deletes);
@@ -365,6 +378,15 @@ fn read_bytes(file: &File, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
         }
         part_size = PART_SIZE;
     }
+}
+
+/// Returns whether an input says that it is an error, as the answer of a web service does, and has none of the present keys.
+fn is_error_message(prefix: &[u8], pairs: &[Pair], found: &[Found]) -> bool {
+    let is_about_error = |pair: &Pair| {
+        let name = pair.key[prefix.len()..].split(|byte| *byte == b'/').next().unwrap_or_default();
+        ["error", "errors", "message"].iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    found.iter().all(|found| *found == Found::Missing) && pairs.iter().any(is_about_error)
 }
 
 /// Returns the state of each key in the cluster. The pairs must be in ascending order.

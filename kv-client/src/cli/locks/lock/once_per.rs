@@ -53,7 +53,7 @@ impl Turn {
         signals: &mut Signals,
         context: &Context,
     ) -> Result<Option<Self>, Exit> {
-        let key = Bytes::from([name.as_bytes(), SUFFIX].concat());
+        let key = Bytes::from([name.as_bytes(), LAST_RUN_SUFFIX].concat());
         let now_ms = context.runtime.wall_ms();
         loop {
             let page =
@@ -161,7 +161,7 @@ fn not_taken(name: &Name, error: &WriteError, context: &Context) -> Exit {
 }
 
 /// End of the key. It is not below `NAME/`, where etcd clients would take it for a holder of the lock.
-const SUFFIX: &[u8] = b".last-run";
+pub(crate) const LAST_RUN_SUFFIX: &[u8] = b".last-run";
 /// Maximum time by which the clock of another machine may be ahead without an error, in milliseconds.
 const SKEW_MS_MAX: u64 = 15 * 60_000;
 /// Maximum time for giving a period back.

@@ -31,6 +31,14 @@ impl Names {
                 joined(&target)
             ));
         }
+        if are_prefixes && target.ends_with(b"/") && source.last().is_some_and(u8::is_ascii_alphanumeric) {
+            let joined = |prefix: &[u8]| quoted([prefix, b"/key"].concat());
+            return Err(format!(
+                "{} would become {}: end the source with `/` too",
+                joined(&source),
+                joined(&target)
+            ));
+        }
         if !are_prefixes && target.ends_with(b"/") && !source.ends_with(b"/") {
             return Err(format!("{} looks like a directory: give the whole new key", quoted(target)));
         }

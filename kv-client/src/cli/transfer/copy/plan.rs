@@ -73,7 +73,9 @@ pub(super) enum Unplanned {
         example: Bytes,
         is_newer: bool,
     },
-    /// This target, or this source and all others, belong to locks.
+    /// All keys with the source's prefix belong to locks.
+    OnlyLocks,
+    /// This source or target belongs to a lock.
     Lock(Bytes),
     /// The new name of this key is not valid.
     BadTarget(Bytes, KvError),
@@ -99,6 +101,7 @@ impl Plan {
         }
         if entries.is_empty() {
             return Err(match first_lock {
+                Some(_) if names.are_prefixes => Unplanned::OnlyLocks,
                 Some(key) => Unplanned::Lock(key),
                 None => Unplanned::NoSource { has_longer_keys: has_longer_keys(names, context).await },
             });

@@ -177,6 +177,9 @@ pub(super) fn unplanned(why: Unplanned, names: &Names, context: &Context) -> Exi
             };
             (Exit::NotFound, "not_found", sentence)
         }
+        Unplanned::OnlyLocks => {
+            (Exit::NotFound, "not_found", format!("only keys of locks begin with {source}"))
+        }
         Unplanned::Overlap(target) => {
             let sentence = format!(
                 "the new key {} would also begin with {source}; go by way of another prefix",

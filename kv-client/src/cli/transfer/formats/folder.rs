@@ -12,10 +12,15 @@ use kv_client::api::VALUE_SIZE_MAX;
 
 use super::budget::Budget;
 use super::content::{Content, Pair, quoted};
+use crate::cli::io::staged;
 
 /// Reads all files below a folder.
 pub(crate) fn read(folder: &Path, budget: Budget) -> anyhow::Result<Content> {
     let root = fs::canonicalize(folder)?;
+    ensure!(
+        !root.file_name().is_some_and(|name| staged::is_unfinished(name.as_bytes())),
+        "it is what an unfinished export has left behind"
+    );
     let mut walk =
         Walk { root: root.clone(), open: Vec::new(), linked_count: 0, content: Content::new(budget) };
     walk.read_folder(root, Path::new(""))?;
@@ -78,10 +83,12 @@ fn read_file(path: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(value)
 }
 
-/// Returns whether a name belongs to a tool: Git, the Finder, or Kubernetes, which keeps the files of a volume in
-/// `..data` and links to them.
+/// Returns whether a name belongs to a tool: Git, the Finder, an unfinished export, or Kubernetes, which keeps the files of a
+/// volume in `..data` and links to them.
 fn is_left_out(name: &[u8]) -> bool {
-    name.eq_ignore_ascii_case(b".git") || name == b".DS_Store" || name.starts_with(b"..")
+    name.eq_ignore_ascii_case(b".git")
+        || matches!(name, b".gitkeep" | b".DS_Store" | [b'.', b'.', ..])
+        || staged::is_unfinished(name)
 }
 
 fn shown(path: &Path) -> String {

@@ -72,6 +72,9 @@ fn read_document(document: &Document<&str>, content: &mut Content) -> anyhow::Re
             last = lines.next().map_or("", |(_, next)| next);
             line.push_str(last);
         }
+        if line.is_empty() {
+            continue;
+        }
         let (key, value) = split(&line);
         let decoded = |text| unescaped(text).with_context(|| format!("line {number}"));
         content.add(Pair::new(number, decoded(key)?, decoded(value)?))?;
