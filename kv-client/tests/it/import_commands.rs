@@ -443,9 +443,9 @@ async fn an_input_without_data_deletes_nothing() {
 
     let folder = tempfile::tempdir().unwrap();
     let unfinished = folder.path().join(".kv-client-1f.part");
-    std::fs::create_dir(&unfinished).unwrap();
-    std::fs::write(unfinished.join("half"), "1").unwrap();
-    std::fs::write(folder.path().join(".gitkeep"), "").unwrap();
+    fs::create_dir(&unfinished).unwrap();
+    fs::write(unfinished.join("half"), "1").unwrap();
+    fs::write(folder.path().join(".gitkeep"), "").unwrap();
     real.run(&[&sync[..], &[folder.path().to_str().unwrap()]].concat()).await.says(2, "it has no keys");
     real.run(&[&sync[..], &[unfinished.to_str().unwrap()]].concat()).await.says(2, "unfinished export");
     assert_eq!(real.table.calls(1, "commit"), 0);
