@@ -117,7 +117,7 @@ class Restores(unittest.TestCase):
     async def test_a_computation_that_stops_all_threads_is_no_pause(self) -> None:
         peer = Recording()
         connection = idle_connection(peer)
-        with after_pause(3, 0), mock.patch("time.thread_time", lambda now=time.thread_time: now() + 3):
+        with after_pause(3, 0), mock.patch("time.process_time", lambda now=time.process_time: now() + 3):
             receive(connection, PathChallenge(7))
         self.assertEqual((connection.ended, len(peer.sent)), (None, 1))
 

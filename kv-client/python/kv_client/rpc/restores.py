@@ -12,12 +12,20 @@ import math
 import os
 import time
 import weakref
+from typing import NamedTuple
 
 from .. import native
 
 JUMP_MAX = 1.0  # seconds by which the wall clock may jump against the monotonic one
 LOOK_INTERVAL = 1.0  # seconds between looks at the clocks, without which a pause would resemble idle time
-PAUSE_MAX = 2.0  # seconds between two looks
+PAUSE_MAX = 2.0  # seconds between two looks in which the process has not computed
+# Work of other threads before a pause hides as much of it, so the thread looks more often than a connection.
+THREAD_INTERVAL = 0.25  # seconds
+
+
+class Look(NamedTuple):
+    cpu_time: float
+    time: float
 
 
 class Pauses:
@@ -27,7 +35,8 @@ class Pauses:
 
     def __init__(self) -> None:
         self._process = os.getpid()
-        self._looked = self._last_end = time.monotonic()
+        self._looked = Look(time.process_time(), time.monotonic())
+        self._last_end = self._looked.time
 
     @classmethod
     def shared(cls) -> Pauses:
@@ -43,9 +52,13 @@ class Pauses:
 
     def look(self) -> float:
         """Returns when the last pause ended, even if the thread has not woken from it yet."""
-        now = time.monotonic()
-        if now - self._looked > PAUSE_MAX:
-            self._last_end = now
+        last = self._looked
+        now = Look(time.process_time(), time.monotonic())
+        gap = now.time - last.time
+        # Native code that keeps the interpreter's lock stops all other threads, but the process still computes.
+        # The CPU time is read again, because such code may also have run between the two clocks above.
+        if gap > PAUSE_MAX and gap - max(0.0, time.process_time() - last.cpu_time) > PAUSE_MAX:
+            self._last_end = now.time
         self._looked = now
         return self._last_end
 
@@ -54,7 +67,7 @@ def _watch(watched: weakref.ref[Pauses]) -> None:
     while pauses := watched():
         pauses.look()
         del pauses
-        native.original(time, "sleep")(LOOK_INTERVAL)
+        native.original(time, "sleep")(THREAD_INTERVAL)
 
 
 class RestoreWatch:
@@ -64,7 +77,6 @@ class RestoreWatch:
         self._loop = asyncio.get_running_loop()
         self._pauses = Pauses.shared() if is_encrypted else None
         self._pause_end = self._pauses.look() if self._pauses else 0.0
-        self._cpu_time = _cpu_time()
         self._process = os.getpid()
         self._wall_offset = _wall_offset()
         self._looked = self._loop.time()
@@ -89,19 +101,10 @@ class RestoreWatch:
         """Whether the process has stood still since the last look."""
         if not self._pauses:
             return False
-        pause_end, cpu_time = self._pauses.look(), _cpu_time()
-        # Native code that computes with the interpreter's lock held stops the other thread too.
-        idle = now - self._looked - max(0.0, cpu_time - self._cpu_time)
-        has_paused = idle > PAUSE_MAX and pause_end != self._pause_end
-
+        pause_end = self._pauses.look()
+        has_paused = now - self._looked > PAUSE_MAX and pause_end != self._pause_end
         self._pause_end = pause_end
-        self._cpu_time = cpu_time
         return has_paused
-
-
-def _cpu_time() -> float:
-    """Seconds for which this thread has computed, if the system tells."""
-    return time.thread_time() if hasattr(time, "thread_time") else 0.0
 
 
 def _wall_offset() -> float:
