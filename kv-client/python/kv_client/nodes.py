@@ -106,9 +106,9 @@ class Nodes:
         for endpoint in self.endpoints:
             self._look_up(endpoint, now)
             known += endpoint.addresses
-        free = [address for address in known if address not in busy]
-        if self.preferred and self.preferred in free and not self._is_avoided(self.preferred, now):
+        if self.preferred and self.preferred not in busy and not self._is_avoided(self.preferred, now):
             return self.preferred
+        free = [address for address in known if address not in busy]
         # Nodes that have not failed come first, and then the one whose failure is oldest. The pauses of a request
         # outlast a detour, so the given order alone would never get past the first nodes.
         return min(free, key=lambda address: self.avoided_until.get(address, 0), default=None)

@@ -9,6 +9,8 @@ from typing import Any, Mapping, NamedTuple, Optional, Tuple, Type, Union
 class Revision(int):
     """A revision at which a key was last written. As a condition: the key was not written since."""
 
+    __slots__ = ()
+
 
 @dataclass(frozen=True)
 class CreateRevision:

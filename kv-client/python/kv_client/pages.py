@@ -49,7 +49,8 @@ class Pages(Source[Entry]):
 
 
 def to_entries(items: list[Mapping[str, Any]]) -> list[Entry]:
-    return [Entry(item["k"], item.get("v"), Revision(item["m"])) for item in items]
+    new = tuple.__new__  # `Entry(..)` would run a function of Python for each key.
+    return [new(Entry, (item["k"], item.get("v"), Revision(item["m"]))) for item in items]
 
 
 def to_found(entries: list[Entry], revision: int) -> Found:

@@ -13,7 +13,7 @@ from typing import Any, Callable, Mapping, Optional, TypeVar, Union
 
 from . import increments
 from .contract import UNKNOWN_KEY, Next, Refusal, refusal
-from .nodes import DETOUR, Nodes, as_value, result_of, shared, unwrap
+from .nodes import DETOUR, Nodes, as_value, result_of, unwrap
 from .rpc.connection import Address
 from .rpc.errors import Code, MethodError, Outcome, RpcError
 
@@ -91,6 +91,7 @@ class Pursuit:
         self.nodes, self.method, self.argument, self.deadline, self.tally = nodes, method, argument, deadline, tally
         self.loop = asyncio.get_running_loop()
         self.attempts: list[Attempt] = []
+        self.woken: Optional[asyncio.Future[None]] = None  # `asyncio.wait` would cost several times as much
         self.next_at, self.pause = self.loop.time(), PAUSE_MIN  # when another node is asked
         self.time_min, self.patience_first = ATTEMPT_TIME_MIN, PATIENCE_FIRST
         self.is_first, self.is_stopped = True, False
@@ -137,7 +138,8 @@ class Pursuit:
             patience = PATIENCE
             if not self.nodes.connection(address):
                 patience, self.patience_first = self.patience_first, 2 * self.patience_first
-            answer = shared(as_value(lambda: self._ask(address)))
+            answer = self.loop.create_task(as_value(lambda: self._ask(address)))
+            answer.add_done_callback(self._wake)
             self.attempts.append(Attempt(address, answer, now, patience))
             self.next_at, self.is_first = NEVER, False
         else:
@@ -171,12 +173,28 @@ class Pursuit:
         if not self.attempts:
             await asyncio.sleep(timeout or 0)
             return None
-        answers = [attempt.answer for attempt in self.attempts]
-        await asyncio.wait(answers, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
-        ended = next((attempt for attempt in self.attempts if attempt.answer.done()), None)
+        if not self._ended():
+            self.woken = self.loop.create_future()
+            timer = None if timeout is None else self.loop.call_later(timeout, self._wake)
+            try:
+                await self.woken
+            finally:
+                if timer:
+                    timer.cancel()
+        ended = self._ended()
         if ended:
             self.attempts.remove(ended)
         return ended
+
+    def _ended(self) -> Optional[Attempt]:
+        for attempt in self.attempts:
+            if attempt.answer.done():
+                return attempt
+        return None
+
+    def _wake(self, _: object = None) -> None:
+        if self.woken and not self.woken.done():
+            self.woken.set_result(None)
 
     def _take(self, attempt: Attempt, error: Union[MethodError, RpcError]) -> None:
         """Notes what a failed attempt says about the request and the node, and when to ask again."""

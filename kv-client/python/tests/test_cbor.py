@@ -76,6 +76,7 @@ READ = [
     ("c34101", -2),
     ("9f01f7ff", [1, None]),
     ("bf6161a1f7f7ff", {"a": {None: None}}),
+    ("82a10102a101f7", [{1: 2}, {1: None}]),
     ("7f61616162ff", "ab"),
     ("a201010102", {1: 2}),
     # No tag makes an object, a regular expression or a reference.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import itertools
 import math
 import struct
 import sys
@@ -143,9 +144,17 @@ def _plain(value: Any) -> Any:
     if kind in SCALARS:
         return value
     if kind is list:
-        return [_plain(item) for item in value]
+        return value if _is_table(value) else [_plain(item) for item in value]
     if value is cbor2.undefined:
         return None
     if kind is tuple or "cbor2" in kind.__module__ or kind.__name__ == "frozendict":
         raise ValueError("not one item of CBOR")
     return value
+
+
+def _is_table(rows: list[Any]) -> bool:
+    """Returns whether all items are maps of scalars, as in a page of keys. It runs no bytecode for a row."""
+    if set(map(type, rows)) != {dict}:
+        return False
+    cells = itertools.chain.from_iterable(map(dict.values, rows))
+    return SCALARS.issuperset(map(type, cells)) and SCALARS.issuperset(map(type, set().union(*rows)))

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import os
 from collections import deque
 from typing import Any, Callable, Deque, Iterable, Mapping, NamedTuple, Optional, Protocol, Tuple, cast
 
 from . import call_tag, cbor
+from .datagram_size import DatagramSize
 from .errors import Code, Outcome, RpcError, read_answer
-from .messages import Incoming, Outgoing
+from .messages import PART_SIZE, Incoming, Outgoing
 from .packets import Packets
 from .params import Params
 from .paths import Address as Address
@@ -51,9 +53,11 @@ ROOM_OF_A_PART = 1150
 HEAD_MAX = 36  # bytes of REQ and RESP before the body
 MAX_DATA = 16 << 20
 KEEP_ALIVE = 3.0
-WINDOW_MAX = 128.0  # packets on the way: what the buffer of a socket holds by default
+SILENT_PROBES_MAX = 4  # probe timeouts in a row before large datagrams are given up; a busy node causes a few
+WINDOW_MAX = 128.0  # packets of SETUP_SIZE on the way: what the buffer of a socket holds by default
 
 
+@functools.lru_cache(maxsize=256)
 def method_id(name: str) -> int:
     """Section 8."""
     number = 0x811C9DC5
@@ -71,14 +75,25 @@ class Answer(NamedTuple):
 
 
 class OpenCall:
-    def __init__(self, answer: asyncio.Future[Answer], deadline: float) -> None:
-        self.answer, self.deadline, self.sent = answer, deadline, False
+    """Its timeout begins anew with each progress of a large message, so that a slow link can carry any size."""
+
+    def __init__(self, answer: asyncio.Future[Answer], timeout: float, now: float) -> None:
+        self.answer, self.timeout, self.deadline, self.sent = answer, timeout, now + timeout, False
+        self.timer: Optional[asyncio.TimerHandle] = None
+
+    def on_progress(self, time: float) -> None:
+        self.deadline = max(self.deadline, time + self.timeout)
 
 
 class SentPacket(NamedTuple):
     time: float
     frames: list[Frame]
     phase: int
+    size: int
+
+    def weight(self) -> int:
+        """Its share of the congestion window."""
+        return max(1, self.size // SETUP_SIZE)
 
 
 class Ranges:
@@ -92,6 +107,8 @@ class Ranges:
         return self.ranges[0][1] if self.ranges else -1
 
     def __contains__(self, number: int) -> bool:
+        if number > self.largest():
+            return number < self.floor
         return number < self.floor or any(low <= number <= high for low, high in self.ranges)
 
     def add(self, number: int) -> None:
@@ -149,6 +166,8 @@ class Connection:
         # Packets.
         self.next_number, self.largest_acked = 0, -1
         self.sent: dict[int, SentPacket] = {}  # not acknowledged, ascending
+        self.in_flight = 0  # their weight
+        self.size = DatagramSize(theirs.datagram_size_max)
         self.received, self.unanswered, self.largest_at = Ranges(), 0, 0.0
         self.ack_at: Optional[float] = None
         self.srtt, self.rttvar, self.latest = 0.010, 0.005, 0.010
@@ -168,7 +187,11 @@ class Connection:
         # Calls.
         self.next_call, self.open, self.sent_floor = 0 if initiator else 1, cast("dict[int, OpenCall]", {}), 0
         self.incoming: dict[int, Incoming] = {}
+        self.progress: dict[int, float] = {}  # when the large messages of open calls last advanced
+        self.last_progress = -1, 0.0  # the latest such call and time, even if it has ended
         self.timer: Optional[asyncio.TimerHandle] = None
+        self.timer_at = 0.0
+        self.is_flush_due = False
 
     def on_connected(self) -> None:
         self.connected = True
@@ -211,14 +234,42 @@ class Connection:
             raise RpcError(Code.SERVER_BUSY, Outcome.NOT_EXECUTED)
         number, self.next_call = self.next_call, self.next_call + 2
         self.expect()
-        call = self.open[number] = OpenCall(self.loop.create_future(), self.loop.time() + timeout)
-        timer = self.loop.call_at(call.deadline, self._give_up, number, Code.TIMEOUT)
-        self.send_message(Req(number, method, flags, 0, 0, message), Outgoing(number, flags, (method, 0, 0), message))
+        call = self.open[number] = OpenCall(self.loop.create_future(), timeout, self.loop.time())
+        call.timer = self.loop.call_at(call.deadline, self._on_deadline, number, call.deadline)
+        if len(message) + HEAD_MAX <= ROOM:
+            self.small.append(Req(number, method, flags, 0, 0, message))
+        else:
+            self.large[number] = Outgoing(number, flags, (method, 0, 0), message)
+        if len(self.open) == 1:
+            self.flush()
+        else:
+            self._flush_soon()
         try:
             return await call.answer
         finally:
-            timer.cancel()
-            self._give_up(number, Code.CANCELLED)
+            call.timer.cancel()
+            if number in self.open:
+                self._give_up(number, Code.CANCELLED)
+
+    def _on_deadline(self, number: int, deadline: float) -> None:
+        call = self.open.get(number)
+        if not call:
+            return
+        # A call may wait behind the transfers of earlier calls. Later ones do not count, or it might never end.
+        for other, time in (*self.progress.items(), self.last_progress):
+            if 0 <= other < number:
+                call.on_progress(time)
+        if call.deadline > deadline:
+            call.timer = self.loop.call_at(call.deadline, self._on_deadline, number, call.deadline)
+        else:
+            self._give_up(number, Code.TIMEOUT)
+
+    def _on_progress(self, number: int) -> None:
+        """Notes that bytes of a large message have arrived, at either side."""
+        if call := self.open.get(number):
+            call.on_progress(self.heard)
+            self.progress[number] = self.heard
+            self.last_progress = number, self.heard
 
     def _give_up(self, number: int, code: Code) -> None:
         """Ends a call that is still open."""
@@ -235,6 +286,7 @@ class Connection:
 
     def _end_call(self, number: int) -> Optional[OpenCall]:
         self.large.pop(number, None)
+        self.progress.pop(number, None)
         self.drop_incoming(number)
         return self.open.pop(number, None)
 
@@ -269,11 +321,23 @@ class Connection:
             self.large[large.call] = large
         self.flush()
 
+    def _flush_soon(self) -> None:
+        """Lets the requests and acknowledgements of one turn of the loop share packets."""
+        if not self.is_flush_due:
+            self.is_flush_due = True
+            self.loop.call_soon(self._flush_due)
+
+    def _flush_due(self) -> None:
+        self.is_flush_due = False
+        self.flush()
+
     def flush(self) -> None:
         """Sends what may be sent now."""
         if self.end_if_restored() or self.ended or not self.connected:
             return
-        while not self.ended and (self.probes or len(self.sent) < self.window):
+        if self.large and (size := self.size.next_probe()):
+            self.send_packet([Ping()], write_frame(Ping()).ljust(size - SHORT_HEADER - TAG, b"\0"))
+        while not self.ended and (self.probes or self.in_flight < self.window):
             frames, data = self._next_frames()
             if not frames and self.probes:
                 frames, data = [Ping()], write_frame(Ping())
@@ -299,12 +363,12 @@ class Connection:
                     frames.append(frame)
                     data += written
                 queue.popleft()
-        part = self._next_part() if len(data) + ROOM_OF_A_PART <= ROOM else None
+        part = self._next_part() if self.large and len(data) + ROOM_OF_A_PART <= ROOM else None
         if part:
             frames.append(self._with_times(part))
             data += write_frame(frames[-1])
         floor = next(iter(self.open), self.next_call)
-        if frames and floor > self.sent_floor and len(data) + 9 <= ROOM:
+        if frames and floor > self.sent_floor and len(data) + 9 <= ROOM + self.size.current - SETUP_SIZE:
             self.sent_floor = floor
             frames.append(Seen(floor))
             data += write_frame(frames[-1])
@@ -317,7 +381,7 @@ class Connection:
                 others = [*self.large.values(), *self.given_up.values()]
                 started = [len(other.body) for other in others if other.started and other.lane == message.lane]
                 message.started = not started or sum(started) + len(message.body) <= self.max_data
-            part = message.next_part() if message.started else None
+            part = message.next_part(PART_SIZE + self.size.current - SETUP_SIZE) if message.started else None
             if part:
                 self.large[message.call] = self.large.pop(message.call)
                 return part
@@ -327,7 +391,7 @@ class Connection:
         """Writes the times of a request anew."""
         if isinstance(frame, Req):
             left_us, sent_us = self._times_of(frame.call)
-            return frame._replace(left_us=left_us, sent_us=sent_us)
+            return Req(frame.call, frame.method, frame.flags, left_us, sent_us, frame.body)
         if isinstance(frame, Part) and frame.head and not frame.flags & OF_RESPONSE:
             return frame._replace(head=(frame.head[0], *self._times_of(frame.call)))
         return frame
@@ -359,7 +423,9 @@ class Connection:
                 # Not at the probe timeout itself, which each further request postpones.
                 if self.expiries:
                     self.peer.paths.on_overdue(self.address, self.probe_timeout())
-            self.sent[number], self.last_sent = SentPacket(now, frames, self.packets.phase), now
+            packet = SentPacket(now, frames, self.packets.phase, SHORT_HEADER + len(data) + TAG)
+            self.sent[number], self.last_sent = packet, now
+            self.in_flight += packet.weight()
         if self.phase_acked and number - self.phase_started >= self.peer.rotate_after:
             self.packets.rotate()
             self.phase_started, self.phase_acked = number, False
@@ -382,6 +448,7 @@ class Connection:
             now_on = self.packets.received_phase
             self.loop.call_later(3 * self.probe_timeout(), self.packets.forget_before, now_on)
         self.heard = self.loop.time()
+        self.size.on_received(len(datagram))
         if not self.connected:
             self.on_connected()
         try:
@@ -396,9 +463,8 @@ class Connection:
                         return
         except Malformed as violation:
             self.close(2, str(violation))
-        # Reading needs no nonce. So after a pause, the timer ends the connection only once the waiting answers are read.
-        if not self.restores.is_restored():
-            self.flush()
+        # Reading needs no nonce. So after a pause, the connection ends only once the waiting answers are read.
+        self._flush_soon()
 
     def has_room(self, frames: list[Frame]) -> bool:
         """Whether there is memory for what a packet brings; if not it counts as lost."""
@@ -422,6 +488,7 @@ class Connection:
             self._send_to(PathResponse(frame.data), address)
         elif isinstance(frame, PathResponse) and self.challenge == (address, frame.data):
             self.address, self.challenge = address, None
+            self.size.fall_back()
             self.window, self.srtt, self.rttvar, self.rtt_min = 32.0, 0.010, 0.005, None
 
     def _on_req(self, frame: Req) -> None:
@@ -445,7 +512,11 @@ class Connection:
             in_lane = [other.total for other in self.incoming.values() if other.lane == message.lane]
             if len(in_lane) > 1 and sum(in_lane) > MAX_DATA:
                 raise Malformed("messages above the window")
-        if message.add(part):
+        missing = message.holes
+        is_complete = message.add(part)
+        if message.holes != missing:
+            self._on_progress(part.call)
+        if is_complete:
             self.drop_incoming(part.call)
             body = bytes(message.body)
             if is_response:
@@ -500,15 +571,19 @@ class Connection:
         if largest in newly:
             self._measure(now - self.sent[largest].time, min(ack.delay_us / 1e6, self._their_delay()))
         self.largest_acked = max(self.largest_acked, largest)
+        weight = 0
         for number in newly:
             packet = self.sent.pop(number)
+            weight += packet.weight()
+            self.size.on_acknowledged(packet.size)
             self.phase_acked |= packet.phase == self.packets.phase
             for frame in packet.frames:
                 self._on_acknowledged(frame)
         if newly:
+            self.in_flight -= weight
             self.expiries = 0
             self._on_answered()
-            growth = len(newly) if self.window < self.threshold else len(newly) / self.window
+            growth = weight if self.window < self.threshold else weight / self.window
             self.window = min(WINDOW_MAX, self.window + growth)
         self._detect_loss(now)
 
@@ -525,6 +600,7 @@ class Connection:
         elif isinstance(frame, Cancel):
             self.given_up.pop(frame.call, None)
         elif isinstance(frame, Part) and frame.call in self.large:
+            self._on_progress(frame.call)
             if self.large[frame.call].acknowledged(frame.offset):
                 del self.large[frame.call]
 
@@ -557,14 +633,18 @@ class Connection:
             if number >= self.largest_acked or number > self.largest_acked - 3 and packet.time + delay > now:
                 break  # the later ones were sent later
             lost.append(number)
-        if any(number > self.recovery for number in lost):  # once per round trip
+        # Once per round trip. The loss of a probe for a larger size is no sign of congestion.
+        if any(number > self.recovery and self.sent[number].size <= self.size.current for number in lost):
             self.recovery = self.next_number
             self.window = self.threshold = max(4.0, self.window / 2)
         self._send_again(lost)
 
     def _send_again(self, numbers: Iterable[int]) -> None:
         for number in numbers:
-            for frame in self.sent.pop(number).frames:
+            packet = self.sent.pop(number)
+            self.in_flight -= packet.weight()
+            self.size.on_lost(packet.size)
+            for frame in packet.frames:
                 if isinstance(frame, Part):
                     if frame.call in self.large:
                         self.large[frame.call].lost(frame.offset)
@@ -574,8 +654,7 @@ class Connection:
                     self.control.append(frame)
 
     def _arm(self) -> None:
-        if self.timer:
-            self.timer.cancel()
+        """A timer that fires too early does no harm, and is cheaper than a new one for each packet."""
         times = [self._silence_at(), self.restores.next_look()]
         if self.ack_at is not None:
             times.append(self.ack_at)
@@ -584,13 +663,21 @@ class Connection:
             oldest = next(iter(self.sent))
             if oldest < self.largest_acked:
                 times.append(self.sent[oldest].time + self._loss_delay())
-        self.timer = self.loop.call_at(max(min(times), self.loop.time() + 0.0005), self._on_timer)
+        due = max(min(times), self.loop.time() + 0.0005)
+        if self.timer:
+            if self.timer_at <= due:
+                return
+            self.timer.cancel()
+        self.timer, self.timer_at = self.loop.call_at(due, self._on_timer), due
 
     def _on_timer(self) -> None:
+        self.timer = None
         now = self.loop.time()
         self._detect_loss(now)
         if self.sent and now >= self._probe_at():
             self.expiries, self.probes = min(self.expiries + 1, 10), 2
+            if self.expiries >= SILENT_PROBES_MAX and any(it.size > SETUP_SIZE for it in self.sent.values()):
+                self.size.fall_back()
             self._send_again(list(self.sent)[:2])
         if now >= self._silence_at():
             self._on_silence(now)
@@ -680,6 +767,7 @@ class Connection:
             if not call.answer.done():
                 call.answer.set_exception(RpcError(Code.CONNECTION_LOST, outcome, why))
         self.open.clear()
+        self.progress.clear()
         self.loop.call_later(min(3.0, 3 * self.probe_timeout()), self.peer.forget, self)
 
 

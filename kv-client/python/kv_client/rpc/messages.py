@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Optional, Tuple
 
-from .wire import HAS_HEAD, HAS_TOTAL, LANE, Malformed, Part
+from .wire import HAS_HEAD, HAS_TOTAL, LANE, OF_RESPONSE, Malformed, Part
 
 PART_SIZE = 1100
 
@@ -15,23 +15,25 @@ class Outgoing:
     def __init__(self, call: int, flags: int, head: Tuple[int, ...], body: bytes) -> None:
         self.call, self.flags, self.head, self.body = call, flags | HAS_TOTAL, head, body
         self.lane, self.started = flags & LANE, False
-        self.ends = {at: min(at + PART_SIZE, len(body)) for at in range(0, len(body), PART_SIZE)}  # not acknowledged
-        self.to_send = sorted(self.ends, reverse=True)  # the next one is the last
+        self.ends = {0: len(body)}  # of the parts that are not acknowledged, by their start
+        self.to_send = [0]  # the next one is the last
+        if not flags & OF_RESPONSE and len(body) > PART_SIZE:
+            # The head tells the callee its deadline, which must not pass while a slow link carries the rest.
+            self.ends, self.to_send = {0: PART_SIZE, PART_SIZE: len(body)}, [0, PART_SIZE]
         self.upto: Optional[int] = None  # of GRANT
 
-    def next_part(self) -> Optional[Part]:
-        """The next part that a grant allows."""
+    def next_part(self, size: int = PART_SIZE) -> Optional[Part]:
+        """The next part that a grant allows, with at most `size` bytes."""
         if not self.to_send:
             return None
         start = self.to_send[-1]
-        end = self.ends[start]
-        if self.upto is None or end <= self.upto:
-            self.to_send.pop()
-        elif start < self.upto:  # what is above the grant becomes a part of its own
-            self.ends[start], self.ends[self.upto] = self.upto, end
-            self.to_send[-1] = end = self.upto
-        else:
+        end = min(self.ends[start], start + size, len(self.body) if self.upto is None else self.upto)
+        if end <= start:
             return None
+        self.to_send.pop()
+        if end < self.ends[start]:
+            self.ends[start], self.ends[end] = end, self.ends[start]
+            self.to_send.append(end)
         flags = self.flags if start else self.flags | HAS_HEAD
         return Part(self.call, flags, start, len(self.body), None if start else self.head, self.body[start:end])
 
@@ -43,10 +45,16 @@ class Outgoing:
     def lost(self, start: int) -> None:
         if start in self.ends and start not in self.to_send:
             self.to_send.append(start)
-            self.to_send.sort(reverse=True)
+            self._order()
 
     def granted(self, upto: int) -> None:
         self.upto = max(upto, self.upto or 0)
+        self._order()
+
+    def _order(self) -> None:
+        """A callee that grants only the beginning may wait for all of it."""
+        if self.upto and self.upto < len(self.body):
+            self.to_send.sort(reverse=True)
 
 
 class Incoming:

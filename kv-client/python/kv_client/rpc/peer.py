@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import socket
 from typing import Any, List, Optional, Type, TypeVar
@@ -18,6 +19,8 @@ from .wire import INIT, REPLY, RETRY, VERSIONS, Long, Malformed, Reader, setup_p
 
 SETUP_TIMEOUT = 5.0
 RETRIES_MAX = 4
+DATAGRAM_SIZE_ACCEPTED = 65_000  # the most that the protocol allows
+RECEIVE_BUFFER = 4 << 20  # bytes. The usual default holds only three of the largest datagrams.
 
 AnyPeer = TypeVar("AnyPeer", bound="Peer")
 
@@ -74,7 +77,7 @@ class Peer(asyncio.DatagramProtocol):
         self.old_key: Optional[bytes] = None
         """A second key for acceptors that do not have `key` yet."""
         identity = int.from_bytes(os.urandom(8), "big"), int.from_bytes(os.urandom(16), "big")
-        self.params = Params(*identity)._replace(**params)
+        self.params = Params(*identity, datagram_size_max=DATAGRAM_SIZE_ACCEPTED)._replace(**params)
         self.attempts: dict[int, Attempt] = {}
         self.connections: dict[int, Connection] = {}
         self.transport: Optional[asyncio.DatagramTransport] = None
@@ -86,6 +89,8 @@ class Peer(asyncio.DatagramProtocol):
         own = socket.socket(family, socket.SOCK_DGRAM)
         try:
             own.setblocking(False)
+            with contextlib.suppress(OSError):  # Some systems refuse a size above their limit.
+                own.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER)
             own.bind(address)
         except OSError:
             own.close()

@@ -22,9 +22,14 @@ class Malformed(Exception):
 
 
 def v(number: int) -> bytes:
-    for prefix, size in enumerate((1, 2, 4, 8)):
-        if number < 1 << (8 * size - 2):
-            return (prefix << (8 * size - 2) | number).to_bytes(size, "big")
+    if number < 1 << 6:
+        return number.to_bytes(1, "big")
+    if number < 1 << 14:
+        return (1 << 14 | number).to_bytes(2, "big")
+    if number < 1 << 30:
+        return (2 << 30 | number).to_bytes(4, "big")
+    if number < 1 << 62:
+        return (3 << 62 | number).to_bytes(8, "big")
     raise ValueError(f"{number} is above 2^62-1")
 
 
@@ -47,9 +52,14 @@ class Reader:
         return int.from_bytes(self.take(size), "big")
 
     def v(self) -> int:
-        first = self.u(1)
+        if self.at >= len(self.data):
+            raise Malformed("the bytes end too early")
+        first = self.data[self.at]
+        if first < 1 << 6:
+            self.at += 1
+            return first
         size = 1 << (first >> 6)
-        return (first & 0x3F) << 8 * (size - 1) | self.u(size - 1)
+        return int.from_bytes(self.take(size), "big") & (1 << 8 * size - 2) - 1
 
     def more(self) -> bool:
         return self.at < len(self.data)
@@ -66,7 +76,7 @@ def tagged(data: bytes) -> bytes:
 def untagged(datagram: bytes) -> Optional[bytes]:
     """The bytes before the tag; `None` if the tag is another."""
     data = datagram[:-TAG]
-    return data if datagram[-12:] == bytes(12) and tagged(data) == datagram else None
+    return data if datagram[-TAG:] == u(crc32c(data), 4) + bytes(12) else None
 
 
 def short_header(phase: int, dcid: int, number: int) -> bytes:
@@ -76,6 +86,8 @@ def short_header(phase: int, dcid: int, number: int) -> bytes:
 def full_number(low: int, expected: int) -> int:
     """The 64-bit number with these low 32 bits that is nearest to `expected`."""
     base = expected - (expected & 0xFFFFFFFF) + low
+    if abs(base - expected) < 1 << 31:
+        return base
     around = (base - (1 << 32), base, base + (1 << 32))
     return min((number for number in around if number >= 0), key=lambda number: abs(number - expected))
 
@@ -222,6 +234,9 @@ def write_frame(frame: Frame) -> bytes:
         head = b"".join(map(v, frame.head or ()))
         sizes = v(frame.offset) + v(frame.total)
         return b"\x06" + v(frame.call) + u(frame.flags, 1) + sizes + head + v(len(frame.data)) + frame.data
+    if isinstance(frame, Req):
+        times = v(frame.left_us) + v(frame.sent_us)
+        return b"\x04" + v(frame.call) + v(frame.method) + u(frame.flags, 1) + times + v(len(frame.body)) + frame.body
     number = IDS[type(frame)]
     written = v(number)
     values: Tuple[Any, ...] = frame
@@ -266,7 +281,7 @@ def _read_fields(reader: Reader, kind: Callable[..., Frame], layout: str) -> Fra
 
 
 def _read_ack(reader: Reader, ecn: bool) -> Frame:
-    largest, delay_us, count, first = (reader.v() for _ in range(4))
+    largest, delay_us, count, first = reader.v(), reader.v(), reader.v(), reader.v()
     ranges = [(largest - first, largest)]
     for _ in range(count):
         end = ranges[-1][0] - reader.v() - 2
