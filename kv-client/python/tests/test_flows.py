@@ -79,8 +79,10 @@ class Functions(unittest.TestCase):
             self.assertEqual(await Flows(kv).run("trip/1", "far", "moon"), Undone({"why": "too far"}))
             self.assertEqual(said[:2], [("seat", "moon", 0), ("room", 1.5, b"\0", 2)])
             self.assertEqual(said[2:], [(["room", 1.5, b"\0"], 3), (["seat", "moon"], 1)])
-            # The outcome is kept, whatever is asked for later.
-            self.assertEqual(await Flows(kv).run("trip/1", "far", "sea"), Undone({"why": "too far"}))
+            # The outcome is kept, and belongs to the first input.
+            self.assertEqual(await Flows(kv).run("trip/1", "far", "moon"), Undone({"why": "too far"}))
+            with self.assertRaisesRegex(flows.FlowError, "with another input"):
+                await Flows(kv).run("trip/1", "far", "sea")
             self.assertEqual(len(said), 4)
 
     @in_store
