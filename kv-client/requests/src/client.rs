@@ -47,7 +47,7 @@ use crate::into_bytes::IntoBytes;
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
 use crate::request::inner::{Inner, Parts};
 use crate::request::ledger::{Ledger, Retry};
-use crate::request::retry::{Kind, send_with_retries};
+use crate::request::retry::{Kind, Limit, send_with_retries};
 use crate::request::session::{Full, SessionId, WriteEnd};
 use crate::token::Token;
 
@@ -86,8 +86,16 @@ impl Client {
     /// Creates a builder for a client that sends its requests through `peer`.
     pub fn builder(runtime: Runtime, peer: Peer) -> Builder {
         let (endpoints, resolver) = (Vec::new(), Arc::new(NoNames));
-        let parts =
-            Parts { runtime, peer, endpoints, resolver, follow_leader: true, owns_peer: false, local: None };
+        let parts = Parts {
+            runtime,
+            peer,
+            endpoints,
+            resolver,
+            follow_leader: true,
+            is_timeout_strict: false,
+            owns_peer: false,
+            local: None,
+        };
         Builder { parts, timeout: TIMEOUT_DEFAULT }
     }
 
@@ -269,12 +277,12 @@ impl Client {
     pub async fn roster(&self) -> Result<Roster, Refusal> {
         let mut ledger = Ledger::default();
         let (roster, status) = (self.remotely(KvRosterClient::roster), self.remotely(KvClient::status));
-        let call = |address, answer_by| {
-            let (roster, status) = (roster(address, answer_by), &status);
+        let call = |address, limit| {
+            let (roster, status) = (roster(address, limit), &status);
             Box::pin(async move {
                 match roster.await {
                     Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-                        match status(address, answer_by).await {
+                        match status(address, limit).await {
                             Ok(status) => Ok(status.roster()),
                             Err(CallError::Method(never)) => match never {},
                             Err(CallError::Rpc(error)) => Err(CallError::Rpc(error)),
@@ -421,20 +429,24 @@ impl Client {
     fn remotely<C, R, E>(
         &self,
         call: impl Fn(&C) -> Call<R, E>,
-    ) -> impl Fn(SocketAddr, Instant) -> Calling<R, E>
+    ) -> impl Fn(SocketAddr, Limit) -> Calling<R, E>
     where
         C: From<Remote>,
         R: DeserializeOwned + Send + 'static,
         E: DeserializeOwned + Send + 'static,
     {
-        move |address, answer_by| {
+        move |address, limit| {
             let call = call(&self.inner.service(address));
             let call = match self.trace {
                 Some(trace) => call.trace(trace),
                 None => call,
             };
             let call = self.extras().fold(call, |call, (key, value)| call.extra(key, value));
-            call.deadline(answer_by).once().into_future()
+            let call = match limit.slow_link {
+                Some(slow_link) => call.slow_link(slow_link),
+                None => call,
+            };
+            call.deadline(limit.answer_by).once().into_future()
         }
     }
 
@@ -443,23 +455,23 @@ impl Client {
         &self,
         call: impl Fn(&C) -> Call<R, KvError>,
         local: impl Fn(&dyn LocalNode, LocalCall) -> Option<LocalAnswer<R>>,
-    ) -> impl Fn(SocketAddr, Instant) -> Attempt<R>
+    ) -> impl Fn(SocketAddr, Limit) -> Attempt<R>
     where
         C: From<Remote>,
         R: DeserializeOwned + Send + 'static,
     {
         let remote = self.remotely(call);
-        move |address, answer_by| {
+        move |address, limit| {
             // Nodes trace only calls that have come over the network.
             let answer = self.inner.local(address).filter(|_| self.trace.is_none()).and_then(|node| {
                 let mut meta = Meta::default();
                 // `collect` would sort them in a vector first.
                 meta.extra.extend(self.extras());
-                local(node, LocalCall { timeout: answer_by - self.runtime().now(), meta })
+                local(node, LocalCall { timeout: limit.answer_by - self.runtime().now(), meta })
             });
             match answer {
-                Some(answer) => Attempt::Local(answer, self.runtime().sleep_until(answer_by)),
-                None => Attempt::Remote(remote(address, answer_by)),
+                Some(answer) => Attempt::Local(answer, self.runtime().sleep_until(limit.answer_by)),
+                None => Attempt::Remote(remote(address, limit)),
             }
         }
     }
@@ -578,7 +590,7 @@ impl Client {
         &self,
         kind: Kind,
         deadline: Instant,
-        call: impl Fn(SocketAddr, Instant) -> A,
+        call: impl Fn(SocketAddr, Limit) -> A,
     ) -> Result<R, Ledger> {
         let mut ledger = Ledger::default();
         if self.inner.runtime().now() >= deadline {
@@ -591,9 +603,9 @@ impl Client {
         let mut known_until = None;
         // Number of attempts that have not failed. It is atomic only because two closures of this future share it.
         let open = AtomicUsize::new(0);
-        let call = |address, deadline| {
+        let call = |address, limit| {
             open.fetch_add(1, Ordering::Relaxed);
-            call(address, deadline)
+            call(address, limit)
         };
         let judge = |answer: Result<R, CallError<KvError>>| match answer.map_err(name_older_version) {
             Ok(answer) => ControlFlow::Break(Some(answer)),
@@ -847,10 +859,18 @@ impl Builder {
         self
     }
 
-    /// Sets the timeout of a request, which includes retries. Default: [`TIMEOUT_DEFAULT`].
+    /// Sets the timeout of a request, which includes retries. Default: [`TIMEOUT_DEFAULT`]. A request takes longer
+    /// while a large value is on its way, until that has made no progress for this time.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Sets whether the timeout also ends a transfer that makes progress, except that of a watch. Default: false.
+    #[must_use]
+    pub fn strict_timeout(mut self, is_strict: bool) -> Self {
+        self.parts.is_timeout_strict = is_strict;
         self
     }
 

@@ -174,6 +174,13 @@ impl Peer {
         self.inner.lock().paths.outages().collect()
     }
 
+    /// Returns when a slow transfer of an open call to `address` last advanced.
+    #[doc(hidden)]
+    pub fn last_progress(&self, address: SocketAddr) -> Option<rpc_core_runtime::Instant> {
+        let state = self.inner.lock();
+        state.endpoint.last_progress(*state.outgoing.get(&canonical(address))?, endpoint::CallId(u64::MAX))
+    }
+
     /// Returns the client id of the process that answers calls to `address` now.
     #[doc(hidden)]
     pub fn process_at(&self, address: SocketAddr) -> Option<u128> {

@@ -34,6 +34,7 @@ pub use rpc_core_messages::{codec, error, meta, path, schema};
 
 pub use batch::Batch;
 pub use call::{Call, Calling, Remote};
+pub use channel::SlowLink;
 pub use context::Ctx;
 pub use error::{CallError, CallOutcome, Code, Failure, MethodError, Never, Outcome, RpcError};
 pub use path::{MethodId, Path};

@@ -482,6 +482,10 @@ impl Conn {
         self.outbox.may_be_complete(Key { call, response: false })
     }
 
+    pub(crate) fn last_progress(&self, newest: CallId) -> Option<Instant> {
+        self.caller.last_progress(newest.0)
+    }
+
     pub(crate) fn cancel(&mut self, cx: &mut Cx<'_>, call: CallId) {
         let key = Key { call: call.0, response: false };
         let is_floor = self.caller.floor() == call.0;

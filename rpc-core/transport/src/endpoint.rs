@@ -425,6 +425,12 @@ impl Endpoint {
         self.conns.get(&conn.0).is_none_or(|slot| slot.conn.may_have_run(call.0))
     }
 
+    /// Returns when a slow transfer of a request or response last advanced, among this side's open calls up to
+    /// `newest`. Earlier calls count because large messages wait for each other.
+    pub fn last_progress(&self, conn: ConnId, newest: CallId) -> Option<Instant> {
+        self.conns.get(&conn.0)?.conn.last_progress(newest)
+    }
+
     /// Holds back new requests that do not fit one packet, except those of the methods in `but`: they wait at
     /// their senders. `None` ends this. Requests that have begun to arrive are not affected.
     pub fn hold_requests(&mut self, but: Option<Vec<u32>>) {

@@ -64,6 +64,8 @@ pub(crate) struct Parts {
     pub(crate) resolver: Arc<dyn Resolver>,
     /// Requests go to the leader named in answers.
     pub(crate) follow_leader: bool,
+    /// The timeout also ends a transfer that makes progress.
+    pub(crate) is_timeout_strict: bool,
     /// The peer is closed when the client is dropped.
     pub(crate) owns_peer: bool,
     /// Node at the first endpoint, if it runs in this process.
@@ -270,6 +272,15 @@ impl Inner {
         let peers = self.parts.peer.peers();
         let connected = peers.iter().filter(|peer| peer.address == address && peer.established);
         connected.map(|peer| peer.last_seen).max()
+    }
+
+    /// Returns when a slow transfer to or from `address` last advanced.
+    pub(crate) fn last_progress(&self, address: SocketAddr) -> Option<Instant> {
+        self.parts.peer.last_progress(address)
+    }
+
+    pub(crate) fn is_timeout_strict(&self) -> bool {
+        self.parts.is_timeout_strict
     }
 
     /// Returns whether any packet from `address` has arrived after `since`. A busy node still acknowledges

@@ -7,6 +7,9 @@
 //!   well, and the first answer counts.
 //! - A request that is still waiting for its connection moves to the next node, instead of being copied.
 //! - After a refusal, the request pauses. It ends if there is no time for another attempt.
+//! - An attempt outlasts the deadline while its transfer makes progress. But a node refuses a request that is still
+//!   arriving at the deadline that it was told, so such a write is sent again, and names a late one. The first attempt
+//!   cannot do that: a node without a quorum would not refuse it in time, and its outcome would be unknown.
 //!
 //! The retries of `rpc_core` are off here (`once`), because they repeat a call to one peer, while any node
 //! can serve these requests.
@@ -21,8 +24,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use rpc_core::rpc::CallError;
 use rpc_core::rpc::retry::{Attempts, Backoff};
+use rpc_core::rpc::{CallError, SlowLink};
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::inner::Inner;
@@ -43,17 +46,26 @@ const CONNECTING: Backoff = Backoff::new(Duration::from_millis(130), Duration::f
 const NAMES_PAUSE: Duration = Duration::from_millis(20);
 /// Delay of a timer that shows that this process is busy. Answers may then have arrived that it has not read.
 const LATE: Duration = Duration::from_millis(10);
+/// Time for which a node accepts the parts of a write that was too slow for its timeout.
+const UPLOAD_TIME_MAX: Duration = Duration::from_hours(1);
+
+/// Time limit of one attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limit {
+    pub(crate) answer_by: Instant,
+    pub(crate) slow_link: Option<SlowLink>,
+}
 
 /// Sends a request until `judge` ends it with a result for an answer. Returns `None` when there are no open
 /// attempts and no further ones are possible: after a [`Retry::Never`], or because there is no time for one.
 /// `judge` has then received every answer.
 ///
-/// `call` starts an attempt at an address, which must end by the given time.
+/// `call` starts an attempt at an address, which must end within the given limit.
 pub(crate) async fn send_with_retries<R, E, O, A: Future<Output = Result<R, CallError<E>>> + Unpin>(
     inner: &Arc<Inner>,
     kind: Kind,
     deadline: Instant,
-    call: impl Fn(SocketAddr, Instant) -> A,
+    call: impl Fn(SocketAddr, Limit) -> A,
     mut judge: impl FnMut(Result<R, CallError<E>>) -> ControlFlow<O, Retry>,
 ) -> Option<O> {
     let runtime = inner.runtime();
@@ -64,6 +76,7 @@ pub(crate) async fn send_with_retries<R, E, O, A: Future<Output = Result<R, Call
         deadline,
         attempts: Attempts::new(deadline, BACKOFF),
         connecting: CONNECTING,
+        upload_time: Duration::ZERO,
         open: Vec::new(),
     };
     // No further attempt has another result, or none has enough time.
@@ -104,6 +117,8 @@ struct RetryLoop<'a, A> {
     deadline: Instant,
     attempts: Attempts,
     connecting: Backoff,
+    /// Zero until an attempt has failed during a slow transfer.
+    upload_time: Duration,
     open: Vec<Asked<A>>,
 }
 
@@ -117,7 +132,7 @@ struct Asked<A> {
 impl<A> RetryLoop<'_, A> {
     /// Starts an attempt at the next node. If no address is known yet and no attempt is open, returns the
     /// time at which to try again.
-    fn ask_another(&mut self, now: Instant, call: impl Fn(SocketAddr, Instant) -> A) -> Option<Instant> {
+    fn ask_another(&mut self, now: Instant, call: impl Fn(SocketAddr, Limit) -> A) -> Option<Instant> {
         let Self { inner, kind, deadline, .. } = *self;
         let busy: Vec<_> = self.open.iter().map(|asked| asked.address).collect();
         // The router's lock is released at the end of this statement, before the attempt starts.
@@ -139,9 +154,13 @@ impl<A> RetryLoop<'_, A> {
             Kind::Watching(wait) if wait > HEARD_MAX && inner.is_connected(address) => deadline + wait,
             _ => deadline,
         };
+        // A watch would ask for the same changes again and again.
+        let may_outlast = !inner.is_timeout_strict() || matches!(kind, Kind::Watching(_));
+        let slow_link = SlowLink { stall_timeout: self.timeout, upload_time: self.upload_time };
+        let limit = Limit { answer_by, slow_link: may_outlast.then_some(slow_link) };
         // Most requests have one attempt, and the first push would make room for four.
         self.open.reserve_exact(1);
-        self.open.push(Asked { address, answer: call(address, answer_by), patience });
+        self.open.push(Asked { address, answer: call(address, limit), patience });
         self.attempts.require(ATTEMPT_TIME_MIN);
         None
     }
@@ -150,6 +169,12 @@ impl<A> RetryLoop<'_, A> {
     fn next_start(&mut self, asked: &Asked<A>, retry: Retry) -> Option<Instant> {
         let Retry::Again { after, elsewhere } = retry else { return None };
         let now = self.inner.runtime().now();
+        let is_first_upload = self.kind == Kind::Write && self.upload_time.is_zero();
+        if is_first_upload && asked.patience.was_transferring(now) && !self.inner.is_timeout_strict() {
+            self.upload_time = UPLOAD_TIME_MAX;
+            self.prolong(now);
+            return Some(now + after.unwrap_or_default());
+        }
         if after.is_some() {
             // The request waited for its turn in vain, and with less time it would again.
             self.attempts.require(now - asked.patience.due);
@@ -166,17 +191,26 @@ impl<A> RetryLoop<'_, A> {
     fn check_newest(&mut self) -> Option<Instant> {
         let newest = self.open.last_mut()?;
         let (now, heard) = (self.inner.runtime().now(), self.inner.last_heard(newest.address));
+        if newest.patience.note_progress(now, self.inner.last_progress(newest.address)) {
+            if matches!(self.kind, Kind::Watching(_)) {
+                self.prolong(now);
+            }
+            return None;
+        }
         let signs = self.inner.router().signs(newest.address, heard, now);
         match newest.patience.check(now, self.deadline, signs) {
             Advice::Wait => {}
-            Advice::Prolong => {
-                self.deadline = now + self.timeout;
-                self.attempts.prolong(self.deadline);
-            }
+            Advice::Prolong => self.prolong(now),
             Advice::Probe => self.inner.probe(newest.address),
             Advice::AskAnother => return Some(now),
         }
         None
+    }
+
+    /// Makes the timeout count from `now`.
+    fn prolong(&mut self, now: Instant) {
+        self.deadline = now + self.timeout;
+        self.attempts.prolong(self.deadline);
     }
 }
 

@@ -68,8 +68,7 @@ impl Context {
         let security = key_ring.as_ref().map_or_else(Security::insecure, KeyRing::security);
         let runtime = system::runtime(tokio::runtime::Handle::current());
         let endpoints = global.endpoints.into_iter().flat_map(|list| list.0).collect();
-        let (client, peer) =
-            connect(&runtime, security, endpoints, global.timeout.unwrap_or(TIMEOUT_DEFAULT))?;
+        let (client, peer) = connect(&runtime, security, endpoints, global.timeout)?;
         if let Some(keys) = keys {
             keys.follow(&runtime, peer.clone());
         }
@@ -99,7 +98,7 @@ impl Context {
     /// As [`Context::connect`], with another key.
     pub(crate) fn connect_with(&self, security: Security) -> io::Result<(Client, Peer)> {
         let endpoints = self.client.endpoints().to_vec();
-        connect(&self.runtime, security, endpoints, self.client.timeout())
+        connect(&self.runtime, security, endpoints, self.timeout)
     }
 
     /// Returns the client, with `default` as its timeout unless `--timeout` is given.
@@ -357,7 +356,7 @@ fn connect(
     runtime: &Runtime,
     security: Security,
     endpoints: Vec<Endpoint>,
-    timeout: Duration,
+    timeout: Option<Duration>,
 ) -> io::Result<(Client, Peer)> {
     let transport = endpoint::Config {
         setup_timeout: SETUP_TIMEOUT,
@@ -373,7 +372,8 @@ fn connect(
     let client = Client::builder(runtime.clone(), peer.clone())
         .endpoints(endpoints)
         .resolver(Arc::new(SystemNames))
-        .timeout(timeout)
+        .timeout(timeout.unwrap_or(TIMEOUT_DEFAULT))
+        .strict_timeout(timeout.is_some())
         .build();
     Ok((client, peer))
 }

@@ -4,6 +4,7 @@ use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core_runtime::{BoxFuture, Instant, Runtime};
@@ -163,7 +164,7 @@ impl Channel for Link {
 impl Link {
     /// Passes a request to the endpoint.
     fn send(&self, request: &Attempt, now: Instant, waker: &Waker) -> Result<Ticket, RpcError> {
-        let Attempt { method, lane, deadline, idempotent, .. } = *request;
+        let Attempt { method, lane, deadline, slow_link, idempotent, .. } = *request;
         if now >= deadline {
             let message = "the deadline had passed before the call was sent";
             return Err(RpcError::not_executed(Code::Timeout, message));
@@ -187,7 +188,8 @@ impl Link {
             let State { restores, endpoint, .. } = &mut *state;
             restores.watch(conn, endpoint, &inner.runtime, now);
         }
-        let request_out = Request { method: method.0, lane, deadline, idempotent, form, body };
+        let serve_by = deadline + slow_link.map_or(Duration::ZERO, |link| link.upload_time);
+        let request_out = Request { method: method.0, lane, deadline: serve_by, idempotent, form, body };
         let call = state.endpoint.request(now, conn, request_out).map_err(|error| refused(&error))?;
         // Must be done before any part of the call can be sent.
         let passed = match state.pass(inner, conn, call, request.cargo.clone()) {
@@ -197,7 +199,7 @@ impl Link {
                 return Err(error);
             }
         };
-        state.waiting.open(conn, call, deadline, waker.clone());
+        state.waiting.open(conn, call, deadline, slow_link.map(|link| link.stall_timeout), waker.clone());
         drop(state);
         // The driver answers before it takes the lock, so a bell that still rings also stands for this call.
         if !inner.doorbell.is_rung() {

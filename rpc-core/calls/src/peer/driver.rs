@@ -431,6 +431,11 @@ impl<'a> Round<'a> {
     /// Ends the calls whose deadline has passed.
     fn end_expired(&mut self, state: &mut State) {
         for (conn, call) in state.waiting.expired(self.now) {
+            if let Some(progress) = state.endpoint.last_progress(conn, call)
+                && state.waiting.prolong(conn, call, progress, self.now)
+            {
+                continue;
+            }
             let sent = state.endpoint.may_have_run(conn, call);
             state.endpoint.cancel(self.now, conn, call);
             self.woken.extend(state.waiting.end(conn, call, Ended::TimedOut { sent }));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core_runtime::Instant;
@@ -41,7 +42,7 @@ struct Calls {
 
 #[derive(Debug)]
 enum Waiter {
-    Open { deadline: Instant, waker: Waker },
+    Open { deadline: Instant, stall_timeout: Option<Duration>, waker: Waker },
     Ended(Ended),
 }
 
@@ -49,7 +50,7 @@ impl Waiter {
     /// Ends an open call, and returns its deadline and the waker of its caller. One that has ended keeps its result.
     fn end(&mut self, ended: Ended) -> Option<(Instant, Waker)> {
         match mem::replace(self, Self::Ended(ended)) {
-            Self::Open { deadline, waker } => Some((deadline, waker)),
+            Self::Open { deadline, waker, .. } => Some((deadline, waker)),
             earlier => {
                 *self = earlier;
                 None
@@ -70,9 +71,16 @@ impl Waiting {
     }
 
     /// Adds a call. `waker` is woken when it ends.
-    pub(super) fn open(&mut self, conn: ConnId, call: CallId, deadline: Instant, waker: Waker) {
+    pub(super) fn open(
+        &mut self,
+        conn: ConnId,
+        call: CallId,
+        deadline: Instant,
+        stall_timeout: Option<Duration>,
+        waker: Waker,
+    ) {
         let calls = &mut self.conns.entry(conn).or_default().calls;
-        calls.insert(call.0, Waiter::Open { deadline, waker });
+        calls.insert(call.0, Waiter::Open { deadline, stall_timeout, waker });
         self.open.insert((deadline, conn, call));
     }
 
@@ -124,6 +132,20 @@ impl Waiting {
     /// Returns the open calls whose deadline has passed.
     pub(super) fn expired(&self, now: Instant) -> Vec<(ConnId, CallId)> {
         self.open.expired(now).collect()
+    }
+
+    /// Moves the deadline of an expired call past `now`, if its transfer has not stalled. Returns whether it has moved.
+    pub(super) fn prolong(&mut self, conn: ConnId, call: CallId, progress: Instant, now: Instant) -> bool {
+        let waiter = self.conns.get_mut(&conn).and_then(|calls| calls.calls.get_mut(call.0));
+        let Some(Waiter::Open { deadline, stall_timeout: Some(timeout), .. }) = waiter else { return false };
+        let stalled_at = progress + *timeout;
+        if stalled_at <= now {
+            return false;
+        }
+        self.open.remove((*deadline, conn, call));
+        *deadline = stalled_at;
+        self.open.insert((stalled_at, conn, call));
+        true
     }
 
     /// Ends every open call; returns the wakers of the callers.

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::batch::Batch;
-use super::channel::{Channel, Reply};
+use super::channel::{Channel, Reply, SlowLink};
 use super::error::{CallError, CallOutcome, Code, Failure, MethodError, RpcError};
 pub use super::exchange::TIMEOUT_DEFAULT;
 use super::exchange::{CallOptions, Exchange, Question};
@@ -130,6 +130,13 @@ macro_rules! options {
         /// Sets the time at which the call ends at the latest. Overrides the timeout.
         pub fn deadline(mut self, deadline: Instant) -> Self {
             self.options.deadline = Some(deadline);
+            self
+        }
+
+        /// Lets the call outlast its timeout or deadline while a large request or answer makes progress. Has no
+        /// effect on a call that a handler makes, unless it is detached.
+        pub fn slow_link(mut self, slow_link: SlowLink) -> Self {
+            self.options.slow_link = Some(slow_link);
             self
         }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core_runtime::{BoxFuture, Instant, Runtime};
@@ -107,6 +108,16 @@ impl From<Bytes> for Reply {
     }
 }
 
+/// Extra time for a call whose request or answer takes long to transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SlowLink {
+    /// The call outlasts its deadline until its transfer has made no progress for this time.
+    pub stall_timeout: Duration,
+    /// Time that is added to the deadline that the peer is told. A peer refuses a request that is still arriving at
+    /// that deadline, and a handler may wait until then.
+    pub upload_time: Duration,
+}
+
 /// One transmission of a call.
 #[derive(Clone, Debug)]
 pub struct Attempt {
@@ -118,6 +129,8 @@ pub struct Attempt {
     pub lane: Lane,
     /// Time at which the caller stops waiting.
     pub deadline: Instant,
+    /// Extra time for a large request or answer, if the call has any.
+    pub slow_link: Option<SlowLink>,
     /// Whether repeated execution is harmless.
     pub idempotent: bool,
     /// Metadata, if there is any.

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use rpc_core_runtime::{BoxFuture, Instant};
 use rpc_core_transport::endpoint::Lane;
 
-use super::channel::{Answer, Attempt, Channel, Ticket};
+use super::channel::{Answer, Attempt, Channel, SlowLink, Ticket};
 use super::error::{CallOutcome, Code, Failure, Origin, RpcError};
 use super::handle::Cargo;
 use super::meta::{HOPS_MAX, Meta, Trace};
@@ -34,6 +34,7 @@ pub(super) struct CallOptions {
     pub(super) timeout: Duration,
     /// Overrides the timeout.
     pub(super) deadline: Option<Instant>,
+    pub(super) slow_link: Option<SlowLink>,
     pub(super) lane: Lane,
     pub(super) idempotent: bool,
     pub(super) retry: bool,
@@ -47,6 +48,7 @@ impl Default for CallOptions {
         Self {
             timeout: TIMEOUT_DEFAULT,
             deadline: None,
+            slow_link: None,
             lane: Lane::Normal,
             idempotent: false,
             retry: true,
@@ -212,6 +214,7 @@ fn request(channel: &dyn Channel, question: Question, options: CallOptions, dead
         name,
         lane: options.lane,
         deadline,
+        slow_link: options.slow_link,
         idempotent: options.idempotent || keyed,
         meta: meta.map(Arc::from),
         compress: options.compress,
@@ -228,6 +231,8 @@ async fn in_scope(
     scope: Scope,
 ) -> Answer {
     let deadline = options.deadline.unwrap_or_else(|| channel.runtime().now() + options.timeout);
+    // Nothing outlasts the deadline of the served call.
+    options.slow_link = None;
     carry_on(&mut options.meta, scope.trace())?;
     let retry = options.retry;
     let request = request(&*channel, question, options, deadline.min(scope.deadline()));

@@ -1,5 +1,10 @@
 //! Calls that this side makes: which are open, and which the peer may forget.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rpc_core_runtime::Instant;
+
 use super::intake::Reassembly;
 use super::table::CallTable;
 use crate::wire::Form;
@@ -13,6 +18,15 @@ pub(super) struct Caller {
     open: CallTable<Option<Box<Arriving>>>,
     /// Floor in the last SEEN frame that is not known to be lost.
     floor_sent: u64,
+    /// Open calls with a large request or response.
+    transfers: BTreeMap<u64, Transfer>,
+}
+
+/// Times at which the first and the latest part of a call were delivered, in either direction.
+#[derive(Debug)]
+struct Transfer {
+    begun: Instant,
+    advanced: Instant,
 }
 
 /// Large response that is being received. The status comes with its first byte.
@@ -26,7 +40,7 @@ pub(super) struct Arriving {
 impl Caller {
     pub(super) fn new(initiator: bool) -> Self {
         let first = if initiator { 0 } else { 1 };
-        Self { next: first, open: CallTable::default(), floor_sent: first }
+        Self { next: first, open: CallTable::default(), floor_sent: first, transfers: BTreeMap::new() }
     }
 
     pub(super) fn open(&mut self) -> u64 {
@@ -50,8 +64,22 @@ impl Caller {
         self.open.get_mut(call)
     }
 
+    /// Notes that a part of a request was acknowledged, or that a part of a response has arrived.
+    pub(super) fn on_part_delivered(&mut self, call: u64, now: Instant) {
+        if self.open.get(call).is_some() {
+            self.transfers.entry(call).or_insert(Transfer { begun: now, advanced: now }).advanced = now;
+        }
+    }
+
+    /// Returns when a slow transfer last advanced, among the open calls up to `newest`.
+    pub(super) fn last_progress(&self, newest: u64) -> Option<Instant> {
+        let transfers = self.transfers.range(..=newest).map(|(_, transfer)| transfer);
+        transfers.filter(|it| it.advanced - it.begun >= SLOW_TRANSFER).map(|it| it.advanced).max()
+    }
+
     /// Ends a call; returns `None` if it was not open.
     pub(super) fn end(&mut self, call: u64) -> Option<Option<Box<Arriving>>> {
+        self.transfers.remove(&call);
         self.open.remove(call)
     }
 
@@ -64,6 +92,7 @@ impl Caller {
     /// Ends every call.
     pub(super) fn clear(&mut self) {
         self.open.clear();
+        self.transfers.clear();
     }
 
     /// Returns the open calls, oldest first.
@@ -94,6 +123,8 @@ impl Caller {
     }
 }
 
+/// Duration from which a transfer counts as slow. Faster ones are no reason for a call to be late.
+const SLOW_TRANSFER: Duration = Duration::from_millis(100);
 /// Number of calls that end between two SEEN frames.
 const SEEN_EVERY: u64 = 16;
 

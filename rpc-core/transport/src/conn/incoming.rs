@@ -373,6 +373,9 @@ impl Conn {
                 SentFrame::Cancel { call } => self.outbox.on_cancel_acked(call),
                 SentFrame::MtuProbe { size } => self.mtu.on_acked(cx.now, size as usize),
                 _ => {
+                    if let SentFrame::Part { key: Key { call, response: false }, .. } = frame {
+                        self.caller.on_part_delivered(call, cx.now);
+                    }
                     if let Some(key) = self.outbox.on_acked(frame).filter(|key| key.response) {
                         self.callee.remove(key.call);
                     }
@@ -497,6 +500,7 @@ impl Conn {
             (arriving.status, arriving.form) = (status, form);
         }
         if !arriving.message.insert(part)? {
+            self.caller.on_part_delivered(part.call, cx.now);
             return Ok(());
         }
         let Some(arriving) = slot.take() else { return Ok(()) };

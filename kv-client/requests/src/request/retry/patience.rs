@@ -9,6 +9,7 @@
 //! | reaches a quorum | for half of the request's time |
 //! | reaches a quorum, and is the leader | until the deadline: large answers are sent in turn |
 //! | reaches a quorum, and the request enters the log | until the deadline: no other node can do more |
+//! | is in a slow transfer with this client | while that makes progress: a second one would share the link |
 //!
 //! These times begin when an answer is due. A node may hold the request of a watch, and costs no probes
 //! meanwhile: its answer, or another sign of it, is due 3.2 s after its last packet.
@@ -73,6 +74,8 @@ pub(super) struct Patience {
     /// Time until which `awaited` should have happened, and of the next check.
     pub(super) check_at: Instant,
     probes: Backoff,
+    /// Time of the last check that found a slow transfer.
+    transferring: Option<Instant>,
 }
 
 /// Event for which a node has time.
@@ -98,7 +101,7 @@ impl Patience {
             Some(time) => (Awaited::Connection, silent_at.min(now + time)),
             None => (Awaited::Answer, silent_at),
         };
-        Self { kind, held_until, due, awaited, check_at, probes: PROBES }
+        Self { kind, held_until, due, awaited, check_at, probes: PROBES, transferring: None }
     }
 
     /// Decides what to do about a node that has not answered until `check_at`.
@@ -121,6 +124,23 @@ impl Patience {
         };
         (self.awaited, self.check_at) = (awaited, check_at.min(end));
         advice
+    }
+
+    /// Gives the node more time if a slow transfer with it has just advanced, at `progress`. Returns whether it has.
+    pub(super) fn note_progress(&mut self, now: Instant, progress: Option<Instant>) -> bool {
+        if progress.is_none_or(|progress| now - progress >= ALIVE_MAX) {
+            return false;
+        }
+        self.transferring = Some(now);
+        self.due = self.due.max(now);
+        self.awaited = Awaited::Answer;
+        self.check_at = self.due + SILENCE_MAX;
+        true
+    }
+
+    /// Returns whether the link was busy with a slow transfer until shortly before `now`.
+    pub(super) fn was_transferring(&self, now: Instant) -> bool {
+        self.transferring.is_some_and(|checked| now - checked < ALIVE_MAX)
     }
 
     /// Returns the time until which a node that answers probes has the request to itself.
