@@ -209,10 +209,9 @@ impl Flows {
     /// Starts a flow, unless its id is in use, and waits for its outcome. Continues while no node answers. If
     /// the future is dropped, the flow continues, and the same call waits for it again.
     ///
-    /// The input of the first call counts. If it was another one, that is logged.
-    ///
     /// # Errors
-    /// Fails if the flow cannot be started, for example because the id belongs to a flow of another kind.
+    /// Fails if the flow cannot be started, for example because the id belongs to a flow of another kind, or to one
+    /// with [another input](FlowError::OtherInput).
     pub async fn run<I, T, E>(
         &self,
         kind: Kind<I, T, E>,
@@ -385,7 +384,7 @@ impl Flows {
             own.and_then(|(function, lease)| Some((function, lease, worker.enter(id, kind.name(), true)?)));
         let lease = own.as_ref().map(|(_, lease, _)| lease.id());
         let started = start::start(&worker.store, kind.name(), id, &input, lease).await?;
-        let started = started.logged(kind.name(), id);
+        let has_other_input = started.has_other_input();
         if let Some((function, lease, mut entry)) = own {
             entry.is_unsure =
                 !matches!(started, Started::New(_, Some(_)) | Started::Exists { is_unsure: false, .. });
@@ -393,6 +392,9 @@ impl Flows {
                 let saved = Saved { flow, input, steps: Vec::new() };
                 return Ok(Some(entry.run(function, lease, ready(Some((token, Some(saved)))))));
             }
+        }
+        if has_other_input {
+            return Err(FlowError::OtherInput { id: id.to_owned() });
         }
         Ok(None)
     }

@@ -22,18 +22,14 @@ pub(super) enum Started {
         /// Its worker may have missed it: it may have been started by an earlier attempt of this call, or
         /// while this call kept its worker from taking it.
         is_unsure: bool,
-        /// It has another input, which counts.
+        /// It was started with another input.
         has_other_input: bool,
     },
 }
 
 impl Started {
-    /// Logs that the flow has another input.
-    pub(super) fn logged(self, kind: &str, id: &str) -> Self {
-        if matches!(self, Self::Exists { has_other_input: true, .. }) {
-            tracing::warn!(flow = id, kind, "the flow was started with another input, which counts");
-        }
-        self
+    pub(super) fn has_other_input(&self) -> bool {
+        matches!(self, Self::Exists { has_other_input: true, .. })
     }
 }
 

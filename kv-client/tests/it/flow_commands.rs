@@ -174,7 +174,7 @@ impl Write for Log {
 }
 
 #[tokio::test]
-async fn a_function_that_blocks_its_thread_and_another_input_are_named_in_the_log() {
+async fn a_function_that_blocks_its_thread_is_named_in_the_log() {
     let log = Log::default();
     let writer = log.clone();
     let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).finish();
@@ -196,9 +196,7 @@ async fn a_function_that_blocks_its_thread_and_another_input_are_named_in_the_lo
         }
     });
     assert_eq!(flows.run(TRIP, "t1", 4).await, Ok(FlowOutcome::Done(4)));
-    assert_eq!(flows.run(TRIP, "t1", 5).await, Ok(FlowOutcome::Done(4)));
     let log = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    assert!(log.contains("the flow was started with another input, which counts flow=\"t1\""), "{log}");
     let expected = "the function of a flow blocked its thread flow=\"t1\" step=\"think\"";
     assert!(log.contains(expected), "{log}");
 }

@@ -52,8 +52,8 @@ fn a_flow_runs_once_and_costs_two_writes_for_each_step_and_one_for_a_value() {
         assert_eq!(sim.table.calls(1, "commit") - before, 2 + 2 * 2 + 1);
         assert_eq!(sim.keys(), ["flows/ended/t1"]);
         // The same answer for ever, also for a client that serves nothing.
-        assert_eq!(flows.run(TRIP, "t1", 9).await, Ok(FlowOutcome::Done(10)));
-        assert_eq!(Flows::new(&other).run(TRIP, "t1", 9).await, Ok(FlowOutcome::Done(10)));
+        assert_eq!(flows.run(TRIP, "t1", 4).await, Ok(FlowOutcome::Done(10)));
+        assert_eq!(Flows::new(&other).run(TRIP, "t1", 4).await, Ok(FlowOutcome::Done(10)));
         assert_eq!(
             Flows::new(&other).run(TRIP, "t2", 1).await,
             Ok(FlowOutcome::Done(4)),
@@ -130,8 +130,9 @@ fn a_flow_can_start_the_next_one() {
             }
         });
         assert_eq!(flows.run(TRIP, "round 0", 0).await, Ok(FlowOutcome::Done(0)));
-        // It was started before, so this input does not count.
-        assert_eq!(flows.run(TRIP, "round 1", 9).await, Ok(FlowOutcome::Done(1)));
+        let other_input = FlowError::OtherInput { id: "round 1".to_owned() };
+        assert_eq!(flows.run(TRIP, "round 1", 9).await, Err(other_input), "round 0 has started it");
+        assert_eq!(flows.run(TRIP, "round 1", 1).await, Ok(FlowOutcome::Done(1)));
     });
 }
 
@@ -564,7 +565,7 @@ fn a_worker_that_stops_hands_over_at_once() {
         sim.clock.sleep(SECOND).await;
         let begun = sim.clock.now();
         drop(first);
-        assert_eq!(flows.run(TRIP, "t1", 0).await, Ok(FlowOutcome::Done(5)));
+        assert_eq!(flows.run(TRIP, "t1", 5).await, Ok(FlowOutcome::Done(5)));
         assert!(sim.clock.now() - begun < SECOND);
     });
 }

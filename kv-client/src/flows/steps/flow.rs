@@ -182,7 +182,9 @@ impl Flow {
                 })?;
                 let ended = async {
                     let store = &pass.journal.store;
-                    start::start(store, kind, &id, &input, None).await?.logged(kind, &id);
+                    // The id belongs to this step, so a flow that has it was started by an earlier attempt. As with any
+                    // step, that attempt counts, even if the function has computed another input since.
+                    start::start(store, kind, &id, &input, None).await?;
                     let ended = pass.until_exists(&name, &store.keys.ended(&id)).await;
                     let ended = start::outcome(&id, &ended.map_err(FlowError::Store)?)?;
                     let is_abandoned = matches!(ended.end, FlowEnd::Abandoned(_));

@@ -207,3 +207,21 @@ fn a_program_without_the_types_starts_a_flow_and_another_input_is_refused() {
         assert!(matches!(flows.submit("", "t2", &input(5)).await, Err(FlowError::Kind(_))));
     });
 }
+
+#[test]
+fn an_id_with_another_input_is_neither_run_nor_started() {
+    simulate(435, async |sim, [client, other]| {
+        let (worker, outsider) = (sim.serve_seats(&client), Flows::new(&other));
+        let other_input = |id: &str| FlowError::OtherInput { id: id.to_owned() };
+        worker.start(TRIP, "running", 0).await.unwrap();
+        assert_eq!(worker.run(TRIP, "ended", 5).await, Ok(FlowOutcome::Done(5)));
+        for flows in [&worker, &outsider] {
+            for id in ["running", "ended"] {
+                assert_eq!(flows.run(TRIP, id, 6).await, Err(other_input(id)));
+                assert_eq!(flows.start(TRIP, id, 6).await, Err(other_input(id)));
+            }
+            assert_eq!(flows.start(TRIP, "running", 0).await, Ok(()));
+            assert_eq!(flows.run(TRIP, "ended", 5).await, Ok(FlowOutcome::Done(5)));
+        }
+    });
+}
