@@ -12,12 +12,14 @@ mod large_revision;
 mod lobbies;
 mod quorum;
 mod results;
+pub(crate) mod resumable;
 mod space;
 pub(crate) mod store;
 pub(crate) mod ttl;
 mod ttl_events;
 mod waiting;
 pub(crate) mod watch;
+pub(crate) mod watcher;
 
 use std::future::Future;
 use std::net::SocketAddr;

@@ -53,7 +53,7 @@ pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;
 pub use recipes::lock::{HeldLock, Lock};
-pub use recipes::queue::{AcquireError, QueueStore, TTL_DEFAULT, wait_until_first};
+pub use recipes::queue::{AcquireError, QueueStore, ReleaseError, TTL_DEFAULT, wait_until_first};
 #[doc(hidden)]
 pub use request::session;
 pub use rpc_core::driver::names::{Resolver, SystemNames};

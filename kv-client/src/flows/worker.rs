@@ -249,7 +249,7 @@ impl Worker {
     /// Takes new flows that have no worker, and those that wake. Returns when others may have lost
     /// their worker, and after the time `pause` at the latest, so that no error leaves a flow behind.
     async fn take_new(self: &Arc<Self>, after: At, lease: &Arc<KeptLease>, pause: Duration) {
-        let mut changes = self.store.client.follow(self.store.keys.signals(), after, true);
+        let mut changes = self.store.follow(self.store.keys.signals(), after, true);
         let end = self.store.runtime().now() + pause;
         loop {
             let changed = select! {

@@ -24,6 +24,7 @@ mod lock_commands;
 #[cfg(feature = "cli")]
 mod output_commands;
 mod recipes;
+mod releases;
 mod routing;
 #[cfg(feature = "cli")]
 mod settings_file;
@@ -33,4 +34,5 @@ mod support;
 mod user_commands;
 #[cfg(feature = "cli")]
 mod watch_commands;
+mod watches;
 mod writes;

@@ -11,6 +11,7 @@ mod history_commands;
 mod import_commands;
 #[cfg(feature = "cli")]
 mod lock_commands;
+mod slow_links;
 #[path = "../support/mod.rs"]
 mod support;
 #[cfg(feature = "cli")]

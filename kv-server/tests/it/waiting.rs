@@ -15,7 +15,8 @@ fn a_parked_watch_moves_on_and_notices_an_outage() {
     on_idle_cluster(2, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
         let client = cluster.library();
-        let mut watches = watches(&client, 40, present(&client).await);
+        let watches = watches(&client, 40, present(&client).await).into_iter();
+        let mut watches: Vec<_> = watches.map(|watch| watch.outage_timeout(client.timeout())).collect();
         let other = client.put("other", "").await.committed().unwrap().revision;
         let waiting = join_all(watches.iter_mut().map(Changes::next));
         cluster.clock.timeout(Duration::from_secs(25), waiting).await.unwrap_err();

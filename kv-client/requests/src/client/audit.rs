@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::watcher::{Cursor, LongPoll, Watcher};
 use crate::api::{
     At, AuditRequest, AuditedChange, HistoryReply, KeyRange, KvAuditClient, KvError, VersionsRequest,
     check_key,
@@ -31,56 +32,61 @@ impl Client {
 
     /// Follows the changes of `keys` after a revision with their writers, and without their values.
     pub fn audit(&self, keys: KeyRange, after: At) -> Audit {
-        Audit { client: self.clone(), keys, after }
+        Audit(Watcher::new(AuditPoll, self.clone(), keys, after))
     }
 }
 
 /// Changes of a range of keys with their writers, each returned once and in order, whichever node is asked.
 #[derive(Clone, Debug)]
-pub struct Audit {
-    client: Client,
-    keys: KeyRange,
-    after: At,
-}
+pub struct Audit(Watcher<AuditPoll>);
+
+#[derive(Clone, Copy, Debug)]
+struct AuditPoll;
 
 impl Audit {
+    /// As [`Changes::outage_timeout`](crate::Changes::outage_timeout).
+    #[must_use]
+    pub fn outage_timeout(self, timeout: Duration) -> Self {
+        Self(self.0.outage_timeout(timeout))
+    }
+
     /// Waits for the next changes. Those of one revision are never split. Dropping the future loses nothing.
     ///
     /// # Errors
     /// As [`Changes::next`](crate::Changes::next).
     pub async fn next(&mut self) -> Result<Vec<AuditedChange>, Refusal> {
-        loop {
-            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
-            // The first answer names the cluster. A later one that took its place must not continue this.
-            let wait_ms = if self.after.cluster.is_none() { 0 } else { turn.wait_ms };
-            let changes = self.ask(wait_ms).await?;
-            if !changes.is_empty() {
-                return Ok(changes);
-            }
-        }
+        self.0.next().await
     }
 
     /// As [`Audit::next`], but returns at once, perhaps without changes. [`Audit::at`] has then moved on, unless
     /// there are no later changes.
     ///
     /// # Errors
-    /// As [`Audit::next`].
+    /// As [`Changes::poll`](crate::Changes::poll).
     pub async fn poll(&mut self) -> Result<Vec<AuditedChange>, Refusal> {
-        self.ask(0).await
+        self.0.poll(0).await
     }
 
     /// Returns the revision up to which every change was returned.
     pub fn at(&self) -> At {
-        self.after
+        self.0.at()
     }
+}
 
-    async fn ask(&mut self, wait_ms: u32) -> Result<Vec<AuditedChange>, Refusal> {
-        let request = AuditRequest { keys: self.keys.clone(), after: self.after, wait_ms };
-        request.keys.check()?;
+impl LongPoll for AuditPoll {
+    type Change = AuditedChange;
+
+    const NAMES_CLUSTER: bool = true;
+
+    async fn fetch(
+        self,
+        cursor: &mut Cursor,
+        after: At,
+        wait_ms: u32,
+    ) -> Result<(Vec<AuditedChange>, At), Refusal> {
+        let request = AuditRequest { keys: cursor.keys.clone(), after, wait_ms };
         let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-        let reply = self.client.ask(kind, |node: &KvAuditClient| node.audit(request.clone())).await?;
-        let revision = self.after.revision.max(reply.revision);
-        self.after = At { cluster: Some(reply.cluster), revision };
-        Ok(reply.changes)
+        let reply = cursor.client.ask(kind, |node: &KvAuditClient| node.audit(request.clone())).await?;
+        Ok((reply.changes, At { cluster: Some(reply.cluster), revision: reply.revision }))
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core::rpc::Remote;
 
-use super::large_revision::LargeRevision;
 use super::watch::WAIT_SHORT_MS;
+use super::watcher::{Cursor, LongPoll, Watcher};
 use super::{large_cas, results};
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
@@ -34,7 +34,8 @@ pub enum CommitOutcome {
 }
 
 impl Client {
-    /// Reads a page of keys with their metadata, at the present or an earlier revision.
+    /// Reads a page of keys with their metadata, at the present or an earlier revision. [`ReadRequest::next`] returns
+    /// the request for the next page of the same revision.
     ///
     /// # Errors
     /// Fails if the read was not served in time, or if the revision is not kept or not reached yet.
@@ -66,7 +67,7 @@ impl Client {
     /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no
     /// later change is missed. If `previous` is set, each change contains the state before it, with its value.
     pub fn follow(&self, keys: KeyRange, after: At, previous: bool) -> Changes {
-        Changes { client: self.clone(), keys, after, previous, large: LargeRevision::default() }
+        Changes(Watcher::new(ChangesPoll { previous }, self.clone(), keys, after))
     }
 
     /// Commits a transaction.
@@ -296,77 +297,70 @@ pub(crate) async fn read_pages<E, F: Future<Output = Result<ReadReply, E>>>(
 
 /// Changes of a range of keys, each returned once and in order, whichever node is asked.
 #[derive(Clone, Debug)]
-pub struct Changes {
-    client: Client,
-    keys: KeyRange,
-    after: At,
+pub struct Changes(Watcher<ChangesPoll>);
+
+#[derive(Clone, Copy, Debug)]
+struct ChangesPoll {
     previous: bool,
-    large: LargeRevision,
 }
 
 impl Changes {
-    /// Waits for the next changes. They belong to one or more revisions, and those of one revision are never
-    /// split. Dropping the future loses nothing.
+    /// Makes a wait fail once no node that hears from a leader has been reachable for this time. No change is lost, and
+    /// the call can be repeated. By default, a watch waits through any outage.
+    #[must_use]
+    pub fn outage_timeout(self, timeout: Duration) -> Self {
+        Self(self.0.outage_timeout(timeout))
+    }
+
+    /// Waits for the next changes, through any outage. They belong to one or more revisions, and those of one revision
+    /// are never split.
+    ///
+    /// This method is cancel safe: the next call continues the request of a dropped one. So `select!` or a timeout can
+    /// end a wait at any time.
     ///
     /// # Errors
-    /// Fails if no node that hears from a leader showed itself within the client's timeout. No change is
-    /// lost, and the call can be repeated. After [`KvError::Compacted`], changes are missing, and the keys
-    /// must be read again; so they must after [`KvError::ForeignCluster`], if another cluster took the place
-    /// of this one.
+    /// Fails if the refusal is [final](Refusal::is_final), or after the [`Changes::outage_timeout`]. After
+    /// [`KvError::Compacted`], changes are missing, and the keys must be read again; so they must after
+    /// [`KvError::ForeignCluster`], if another cluster took the place of this one.
     pub async fn next(&mut self) -> Result<Vec<Change>, Refusal> {
-        loop {
-            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
-            let changes = self.ask(turn.wait_ms).await?;
-            if !changes.is_empty() {
-                return Ok(changes);
-            }
-        }
+        self.0.next().await
     }
 
     /// As [`Changes::next`], but returns after a few seconds without changes. [`Changes::at`] has then moved
     /// on.
     ///
     /// # Errors
-    /// As [`Changes::next`].
+    /// As [`Changes::next`]. Also fails if no node answers within the client's timeout, and can then be repeated.
     pub async fn poll(&mut self) -> Result<Vec<Change>, Refusal> {
-        self.ask(WAIT_SHORT_MS).await
-    }
-
-    async fn ask(&mut self, wait_ms: u32) -> Result<Vec<Change>, Refusal> {
-        if self.after.cluster.is_none() {
-            // The answer names the cluster. A later one that took its place must not continue this watch,
-            // even if it does so before there is any change.
-            let changes = self.ask_once(0).await?;
-            if !changes.is_empty() {
-                return Ok(changes);
-            }
-        }
-        self.ask_once(wait_ms).await
-    }
-
-    async fn ask_once(&mut self, wait_ms: u32) -> Result<Vec<Change>, Refusal> {
-        let request =
-            ChangesRequest { keys: self.keys.clone(), after: self.after, wait_ms, previous: self.previous };
-        request.keys.check()?;
-        let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-        let reply = match self.client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await {
-            Ok(reply) => reply,
-            Err(refusal) => self.large.read(&self.client, &request, refusal).await?,
-        };
-        self.large.forget();
-        let (mut changes, revision) = (reply.changes, self.after.revision.max(reply.revision));
-        for change in &mut changes {
-            if let Some(request) = change.previous_request(reply.cluster) {
-                change.previous = self.client.read(request).await?.items.pop();
-            }
-        }
-        // Not before everything was read: the next call repeats a request that failed.
-        self.after = At { cluster: Some(reply.cluster), revision };
-        Ok(changes)
+        self.0.poll(WAIT_SHORT_MS).await
     }
 
     /// Returns the revision up to which every change was returned. Another client can continue after it.
     pub fn at(&self) -> At {
-        self.after
+        self.0.at()
+    }
+}
+
+impl LongPoll for ChangesPoll {
+    type Change = Change;
+
+    const NAMES_CLUSTER: bool = true;
+
+    async fn fetch(self, cursor: &mut Cursor, after: At, wait_ms: u32) -> Result<(Vec<Change>, At), Refusal> {
+        let Cursor { client, keys, large, .. } = cursor;
+        let request = ChangesRequest { keys: keys.clone(), after, wait_ms, previous: self.previous };
+        let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
+        let mut reply = match client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await {
+            Ok(reply) => reply,
+            Err(refusal) => large.read(client, &request, refusal).await?,
+        };
+        large.forget();
+
+        for change in &mut reply.changes {
+            if let Some(request) = change.previous_request(reply.cluster) {
+                change.previous = client.read(request).await?.items.pop();
+            }
+        }
+        Ok((reply.changes, At { cluster: Some(reply.cluster), revision: reply.revision }))
     }
 }

@@ -76,36 +76,68 @@ pub(super) struct PollTurn {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Watch in a set. It takes its progress along, even if its future is dropped.
-struct Parked<'a> {
-    shared: Arc<Shared>,
-    id: u64,
-    after: &'a mut At,
+/// Revision up to which a watch has returned every change. Clones share it. Locked before a set.
+#[derive(Clone, Debug)]
+pub(super) struct Position(Arc<Mutex<Keeper>>);
+
+/// Holder of a [`Position`].
+#[derive(Debug)]
+enum Keeper {
+    Watch(At),
+    /// The set moves all of its waiters on at once.
+    Set {
+        shared: Arc<Shared>,
+        id: u64,
+    },
 }
+
+impl Position {
+    pub(super) fn new(at: At) -> Self {
+        Self(Arc::new(Mutex::new(Keeper::Watch(at))))
+    }
+
+    pub(super) fn get(&self) -> At {
+        match &*lock(&self.0) {
+            Keeper::Watch(at) => *at,
+            Keeper::Set { shared, id } => lock(&shared.set).place(*id),
+        }
+    }
+
+    pub(super) fn set(&self, at: At) {
+        *lock(&self.0) = Keeper::Watch(at);
+    }
+}
+
+/// Watch in a set. It takes its progress along when it leaves.
+struct Parked<'a>(&'a Position);
 
 impl Drop for Parked<'_> {
     fn drop(&mut self) {
-        *self.after = lock(&self.shared.set).leave(self.id);
-        self.shared.changed.notify_one();
+        let mut keeper = lock(&self.0.0);
+        if let Keeper::Set { shared, id } = &*keeper {
+            let at = lock(&shared.set).leave(*id);
+            shared.changed.notify_one();
+            *keeper = Keeper::Watch(at);
+        }
     }
 }
 
 impl Client {
-    /// Waits until a watch should poll. Meanwhile, `after` moves past revisions that do not change its keys.
-    pub(super) async fn poll_turn(&self, keys: &KeyRange, after: &mut At) -> Result<PollTurn, Refusal> {
+    /// Waits until a watch should poll. Meanwhile, `position` moves past revisions that do not change its keys.
+    pub(super) async fn poll_turn(&self, keys: &KeyRange, position: &Position) -> Result<PollTurn, Refusal> {
         let mut permit = Arc::clone(&self.waiting.direct).try_acquire_owned().ok();
         if permit.is_none() {
-            keys.check()?;
-            self.park(keys, after).await?;
+            self.park(keys, position).await?;
             let turn = Arc::clone(&self.waiting.woken).acquire_owned();
             permit = self.runtime().timeout(TURN_TIME_MAX, turn).await.ok().and_then(Result::ok);
         }
         Ok(PollTurn { wait_ms: if permit.is_some() { self.watch_wait_ms() } else { 0 }, _permit: permit })
     }
 
-    async fn park(&self, keys: &KeyRange, after: &mut At) -> Woken {
+    async fn park(&self, keys: &KeyRange, position: &Position) -> Woken {
         let (wake, woken) = oneshot::channel();
-        let parked = {
+        let after = position.get();
+        let (shared, id) = {
             let mut sets = lock(&self.waiting.sets);
             let waiter_count = sets.get(&self.set_key()).map_or(0, |shared| lock(&shared.set).waiter_count());
             if self.is_set_full(waiter_count) {
@@ -116,10 +148,12 @@ impl Client {
                 self.runtime().spawn("wait set", self.clone().serve_set(Arc::clone(&shared)));
                 shared
             });
-            let id = lock(&shared.set).enter(keys.clone(), *after, wake);
-            Parked { shared: Arc::clone(shared), id, after }
+            let id = lock(&shared.set).enter(keys.clone(), after, wake);
+            (Arc::clone(shared), id)
         };
-        parked.shared.changed.notify_one();
+        shared.changed.notify_one();
+        *lock(&position.0) = Keeper::Set { shared, id };
+        let _parked = Parked(position);
         woken.await.expect("a waiter is removed only by waking it")
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::large_revision::LargeRevision;
+use super::watcher::{Cursor, LongPoll, Watcher};
 use crate::api::{At, KeyChange, KeyRange, KvClient, WatchRequest};
 use crate::client::{Client, TIMEOUT_DEFAULT};
 use crate::outcome::Refusal;
@@ -10,12 +10,10 @@ use crate::request::retry::Kind;
 
 /// Changes of a range of keys, from the deprecated [`Client::watch`]. [`Changes`](crate::Changes) replaces it.
 #[derive(Clone, Debug)]
-pub struct Watch {
-    client: Client,
-    keys: KeyRange,
-    after: At,
-    large: LargeRevision,
-}
+pub struct Watch(Watcher<WatchPoll>);
+
+#[derive(Clone, Copy, Debug)]
+struct WatchPoll;
 
 impl Client {
     /// Returns the time for which a node may hold the next request of a watch.
@@ -29,41 +27,49 @@ impl Client {
 
 impl Watch {
     pub(crate) fn new(client: Client, keys: KeyRange, revision: u64) -> Self {
-        Self { client, keys, after: At { cluster: None, revision }, large: LargeRevision::default() }
+        Self(Watcher::new(WatchPoll, client, keys, At { cluster: None, revision }))
     }
 
-    /// Waits for the next changes. They belong to one or more revisions, and a transaction is never split.
-    /// Dropping the future loses nothing.
+    /// As [`Changes::outage_timeout`](crate::Changes::outage_timeout).
+    #[must_use]
+    pub fn outage_timeout(self, timeout: Duration) -> Self {
+        Self(self.0.outage_timeout(timeout))
+    }
+
+    /// As [`Changes::next`](crate::Changes::next), without metadata.
     ///
     /// # Errors
-    /// Fails if no node that hears from a leader showed itself within the client's timeout. No change is
-    /// lost, and the call can be repeated. After [`KvError::Compacted`](crate::api::KvError::Compacted),
-    /// changes are missing, and the keys must be read again.
+    /// As [`Changes::next`](crate::Changes::next).
     pub async fn next(&mut self) -> Result<Vec<KeyChange>, Refusal> {
-        loop {
-            let turn = self.client.poll_turn(&self.keys, &mut self.after).await?;
-            let wait_ms = turn.wait_ms;
-            let request = WatchRequest { keys: self.keys.clone(), after: self.after.revision, wait_ms };
-            request.keys.check()?;
-            let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-            let reply = match self.client.ask(kind, |node: &KvClient| node.watch(request.clone())).await {
-                Ok(reply) => reply,
-                Err(refusal) => {
-                    self.large.read(&self.client, &request.into_changes(), refusal).await?.into_watch()
-                }
-            };
-            self.large.forget();
-            // This request names no cluster.
-            self.after = At { cluster: None, revision: self.after.revision.max(reply.revision) };
-            if !reply.changes.is_empty() {
-                return Ok(reply.changes);
-            }
-        }
+        self.0.next().await
     }
 
     /// Returns the revision up to which every change was returned. A new watch can start after it.
     pub fn revision(&self) -> u64 {
-        self.after.revision
+        self.0.at().revision
+    }
+}
+
+impl LongPoll for WatchPoll {
+    type Change = KeyChange;
+
+    const NAMES_CLUSTER: bool = false;
+
+    async fn fetch(
+        self,
+        cursor: &mut Cursor,
+        after: At,
+        wait_ms: u32,
+    ) -> Result<(Vec<KeyChange>, At), Refusal> {
+        let Cursor { client, keys, large, .. } = cursor;
+        let request = WatchRequest { keys: keys.clone(), after: after.revision, wait_ms };
+        let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
+        let reply = match client.ask(kind, |node: &KvClient| node.watch(request.clone())).await {
+            Ok(reply) => reply,
+            Err(refusal) => large.read(client, &request.into_changes(), refusal).await?.into_watch(),
+        };
+        large.forget();
+        Ok((reply.changes, At { cluster: None, revision: reply.revision }))
     }
 }
 

@@ -17,7 +17,8 @@ use crate::outcome::{Outcome, Refusal};
 use crate::request::retry::Kind;
 
 impl Client {
-    /// Reads a page of a range of keys. The next page begins at [`RangeReply::next`].
+    /// Reads a page of a range of keys. The next page begins at [`RangeReply::next`], and can be of a later
+    /// revision.
     ///
     /// # Errors
     /// Fails if the read was not served in time.

@@ -5,10 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::lease::KeptLease;
-use super::queue::{AcquireError, Candidate, Queue};
-use crate::api::{Attach, Condition, Item, KeyRange, KvError, Wanted};
+use super::queue::{AcquireError, Candidate, Queue, ReleaseError};
+use crate::api::{At, Attach, Condition, Item, KeyRange, KvError, Wanted};
 use crate::client::Client;
+use crate::client::resumable::Resumable;
 use crate::client::store::Changes;
+use crate::client::watcher::Outages;
 use crate::into_bytes::IntoBytes;
 use crate::outcome::{Refusal, WriteError};
 
@@ -47,6 +49,9 @@ pub struct Leaders {
     last: Option<Item>,
     /// Changes after the last read that can make another leader, or another value.
     changes: Option<Changes>,
+    /// Read of the candidates, while there are no changes to wait for.
+    reading: Resumable<Result<(Vec<Item>, At), Refusal>>,
+    outage_timeout: Option<Duration>,
 }
 
 impl Election {
@@ -81,7 +86,13 @@ impl Election {
 
     /// Follows the leaders, beginning with the present one.
     pub fn observe(&self) -> Leaders {
-        Leaders { queue: self.queue.clone(), last: None, changes: None }
+        Leaders {
+            queue: self.queue.clone(),
+            last: None,
+            changes: None,
+            reading: Resumable::default(),
+            outage_timeout: None,
+        }
     }
 }
 
@@ -119,19 +130,25 @@ impl Lead {
     /// Ends the lead. The next candidate then leads.
     ///
     /// # Errors
-    /// Fails if this is not known to be done. The lead then ends with its lease.
-    pub async fn resign(self) -> Result<(), WriteError> {
-        self.candidate.leave().await
+    /// Fails if the lead was [lost](ReleaseError::Lost) before, or if it is not known to have ended.
+    pub async fn resign(self) -> Result<(), ReleaseError> {
+        self.candidate.release().await
     }
 }
 
 impl Leaders {
+    /// As [`Changes::outage_timeout`].
+    #[must_use]
+    pub fn outage_timeout(self, timeout: Duration) -> Self {
+        Self { changes: None, reading: Resumable::default(), outage_timeout: Some(timeout), ..self }
+    }
+
     /// Waits for another leader, or another value of the leader, and returns its key. Changes in quick
-    /// succession may be skipped, but never the last one. Dropping the future loses nothing.
+    /// succession may be skipped, but never the last one. Like [`Changes::next`], it waits through any outage, and is
+    /// cancel safe.
     ///
     /// # Errors
-    /// Fails if no node that hears from a leader answered within the client's timeout. The call can be
-    /// repeated.
+    /// Fails if the refusal is [final](Refusal::is_final), or after the [`Leaders::outage_timeout`].
     pub async fn next(&mut self) -> Result<Item, Refusal> {
         loop {
             if let Some(changes) = &mut self.changes {
@@ -140,17 +157,35 @@ impl Leaders {
                     Err(refusal) => return Err(refusal),
                 }
             }
-            let (candidates, at) = self.queue.candidates(Wanted::Values).await?;
+            let (candidates, at) =
+                self.reading.resume_or(|| read_candidates(self.queue.clone(), self.outage_timeout)).await?;
             let leader = candidates.into_iter().next();
             // While there is a leader, the other candidates do not matter.
             let keys = leader
                 .as_ref()
                 .map_or_else(|| self.queue.keys(), |leader| KeyRange::of_key(leader.key.clone()));
-            self.changes = Some(self.queue.client().follow(keys, at, false));
+            let changes = self.queue.client().follow(keys, at, false);
+            self.changes = Some(match self.outage_timeout {
+                Some(timeout) => changes.outage_timeout(timeout),
+                None => changes,
+            });
             if let Some(leader) = leader.filter(|leader| self.last.as_ref() != Some(leader)) {
                 self.last = Some(leader.clone());
                 return Ok(leader);
             }
+        }
+    }
+}
+
+async fn read_candidates(queue: Queue, outage_timeout: Option<Duration>) -> Result<(Vec<Item>, At), Refusal> {
+    if let Some(timeout) = outage_timeout {
+        return queue.with_timeout(timeout).candidates(Wanted::Values).await;
+    }
+    let mut outage = Outages::WAIT;
+    loop {
+        match queue.candidates(Wanted::Values).await {
+            Err(refusal) => outage.pause(queue.client(), refusal).await?,
+            read => return read,
         }
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::lease::KeptLease;
-use super::queue::{AcquireError, Candidate, Queue};
+use super::queue::{AcquireError, Candidate, Queue, ReleaseError};
 use crate::api::{Condition, Item};
 use crate::client::Client;
 use crate::into_bytes::IntoBytes;
-use crate::outcome::{Refusal, WriteError};
+use crate::outcome::Refusal;
 
 /// Lock with a name. One client at a time holds it.
 ///
@@ -136,8 +136,8 @@ impl HeldLock {
     /// Releases the lock.
     ///
     /// # Errors
-    /// Fails if this is not known to be done. The lock then ends with its lease.
-    pub async fn release(self) -> Result<(), WriteError> {
-        self.candidate.leave().await
+    /// Fails if the lock was [lost](ReleaseError::Lost) before, or if it is not known to be released.
+    pub async fn release(self) -> Result<(), ReleaseError> {
+        self.candidate.release().await
     }
 }

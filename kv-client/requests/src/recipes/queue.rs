@@ -17,7 +17,8 @@ use self::wait::NotFirst;
 pub use self::wait::{QueueStore, wait_until_first};
 use super::lease::KeptLease;
 use crate::api::{
-    At, Candidacy, Candidates, Change, Item, KeyRange, Position, ReadReply, ReadRequest, Wanted, check_key,
+    At, Candidacy, Candidates, Change, Item, KeyRange, Operation, Position, ReadReply, ReadRequest,
+    Transaction, Wanted, check_key,
 };
 use crate::client::Client;
 use crate::console::terminal;
@@ -62,6 +63,20 @@ pub enum AcquireError {
     Blocked(Bytes),
 }
 
+/// Reason why the release of a lock, or the resignation of a leader, has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReleaseError {
+    /// The lock or the lead was lost before, so another client may have had it in the meantime.
+    #[error(
+        "the lock or leadership was lost: its key was deleted, or its lease expired or was not renewed in time"
+    )]
+    Lost,
+    /// The release is not known to be done. The lock or the lead then ends with its lease.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+}
+
 impl Queue {
     pub(crate) fn new(client: &Client, name: Bytes) -> Self {
         Self { client: client.clone(), name, ttl: TTL_DEFAULT, fails_fast: false }
@@ -69,6 +84,10 @@ impl Queue {
 
     pub(crate) fn with_ttl(self, ttl: Duration) -> Self {
         Self { ttl, ..self }
+    }
+
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { client: self.client.with_timeout(timeout), ..self }
     }
 
     pub(crate) fn fail_fast(self) -> Self {
@@ -215,7 +234,7 @@ impl QueueStore for Queue {
     }
 
     async fn changes(&self, keys: KeyRange, after: &mut At) -> Result<Vec<Change>, Refusal> {
-        let mut followed = self.client.follow(keys, *after, false);
+        let mut followed = self.client.follow(keys, *after, false).outage_timeout(self.client.timeout());
         let changes = followed.next().await?;
         *after = followed.at();
         Ok(changes)
@@ -270,8 +289,28 @@ impl Candidate {
         }
     }
 
+    /// As [`Candidate::leave`], for a holder. Fails if it is no longer one.
+    pub(crate) async fn release(mut self) -> Result<(), ReleaseError> {
+        // Asked first, because the removal of the key counts as a loss too.
+        let was_lost = self.lease.is_lost();
+
+        // One transaction checks and removes, so a repeated request gets the first answer and no false loss.
+        let revoke = Operation::Revoke { lease: self.lease.id() };
+        let exit = Transaction::default().when(self.candidacy.guard()).then(revoke.clone()).or_else(revoke);
+        let client = self.client().clone();
+        self.has_left = true;
+        let exit = self.client().runtime().spawn("queue exit", async move { client.commit(exit).await });
+
+        // A task that was aborted has proved nothing.
+        let outcome = exit.await.map_err(|_| ReleaseError::Lost)?;
+        if was_lost || !outcome.committed()?.branch.held {
+            return Err(ReleaseError::Lost);
+        }
+        Ok(())
+    }
+
     /// Removes the candidate. If this future is dropped, that happens in the background.
-    pub(crate) async fn leave(mut self) -> Result<(), WriteError> {
+    async fn leave(mut self) -> Result<(), WriteError> {
         // A task that was aborted leaves the end of the lease to time.
         self.revoke().await.unwrap_or(Ok(()))
     }

@@ -125,7 +125,8 @@ impl WatchLatency {
     /// Follows one range of keys until the process ends, or the watch is denied.
     #[expect(deprecated, reason = "every version of the server has this request")]
     async fn follow(&self, run: &Run, client: &Client, keys: KeyRange, after: u64) {
-        let mut watch = client.watch(keys.clone(), after);
+        let watch_after = |after| client.watch(keys.clone(), after).outage_timeout(client.timeout());
+        let mut watch = watch_after(after);
         loop {
             match watch.next().await {
                 Ok(changes) => {
@@ -142,7 +143,7 @@ impl WatchLatency {
                 Err(refusal) => {
                     if let Refusal::Node(KvError::Compacted { after }) = &refusal {
                         // Changes that the node no longer has remain missing.
-                        watch = client.watch(keys.clone(), *after);
+                        watch = watch_after(*after);
                     }
                     self.state().failure = Some(Reason::Refused(refusal));
                     run.runtime.sleep(RETRY_PAUSE).await;

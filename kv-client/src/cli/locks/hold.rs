@@ -234,7 +234,7 @@ pub(crate) fn lost(name: &Name) -> String {
 pub(crate) async fn release(held: HeldLock, name: &Name, context: &Context) {
     let is_lost = held.lease().is_lost();
     let released = context.runtime.timeout(RELEASE_PATIENCE, held.release()).await;
-    if !matches!(released, Ok(Ok(()))) && !is_lost {
+    if !matches!(released, Ok(Ok(()) | Err(kv_client::ReleaseError::Lost))) && !is_lost {
         note(format_args!("{name} is released when its lease ends: no node answered"));
     }
 }

@@ -63,7 +63,8 @@ impl Audit {
         let (client, keys, after) = (&context.client, self.follow.keys(), self.follow.after());
         let last = if self.no_wait { Some(Follow::now(keys.clone(), context).await?) } else { None };
         let at = after.unwrap_or(At { cluster: None, revision: 0 });
-        let (audit, origin) = (client.audit(keys.clone(), at), after.is_none().then_some(at));
+        let (audit, origin) =
+            (client.audit(keys.clone(), at).outage_timeout(client.timeout()), after.is_none().then_some(at));
         self.follow.print(AuditFeed { client, keys, audit, origin, last }, context).await
     }
 }
@@ -81,7 +82,8 @@ impl Feed for AuditFeed<'_> {
                     return Ok(Some(changes));
                 }
                 Err(Refusal::Node(KvError::Compacted { after })) if self.origin == Some(self.audit.at()) => {
-                    self.audit = self.client.audit(self.keys.clone(), At { cluster: None, revision: after });
+                    let audit = self.client.audit(self.keys.clone(), At { cluster: None, revision: after });
+                    self.audit = audit.outage_timeout(self.client.timeout());
                 }
                 Err(refusal) => return Err(refusal),
             }

@@ -187,7 +187,8 @@ impl Watch {
         }
         let client = &context.client;
         let previous = self.previous;
-        let changes = client.follow(keys.clone(), at, previous);
+        // `Following` waits through an outage, after it has told the user.
+        let changes = client.follow(keys.clone(), at, previous).outage_timeout(client.timeout());
         let can_be_older = !previous && at.cluster.is_none();
         let initial = self.initial.then(|| ReadRequest {
             keys: keys.clone(),
@@ -261,7 +262,8 @@ impl WatchFeed<'_> {
                 Err(refusal @ Refusal::Node(KvError::Denied { .. }))
                     if self.can_be_older && !refusal.is_denial() =>
                 {
-                    self.older.insert(self.client.watch(self.keys.clone(), self.changes.at().revision))
+                    let older = self.client.watch(self.keys.clone(), self.changes.at().revision);
+                    self.older.insert(older.outage_timeout(self.client.timeout()))
                 }
                 next => return next,
             },

@@ -15,11 +15,10 @@ use super::retention::Retention;
 use super::saves::Saves;
 use super::timers::Timers;
 use super::wait_leases::WaitLeases;
-use crate::Client;
 use crate::api::{
     At, Attach, Condition, Item, KeyRange, KvError, Operation, Performed, Relation, Test, Transaction, Wanted,
 };
-use crate::{Refusal, WriteError};
+use crate::{Changes, Client, Refusal, WriteError};
 
 /// Store with the records of flows below one prefix. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -91,7 +90,7 @@ impl Store {
                     if let Some(value) = check(item) {
                         return Ok(value);
                     }
-                    let mut changes = self.client.follow(KeyRange::of_key(key.clone()), at, false);
+                    let mut changes = self.follow(KeyRange::of_key(key.clone()), at, false);
                     let Err(refusal) = changes.next().await else { continue };
                     refusal
                 }
@@ -102,6 +101,11 @@ impl Store {
             }
             self.runtime().sleep(RETRY_PAUSE).await;
         }
+    }
+
+    /// As [`Client::follow`], but a wait fails after the client's timeout, so that its caller can read the keys again.
+    pub(crate) fn follow(&self, keys: KeyRange, after: At, previous: bool) -> Changes {
+        self.client.follow(keys, after, previous).outage_timeout(self.client.timeout())
     }
 
     /// As [`Store::item`], once there is a permit to begin a watch.

@@ -48,7 +48,7 @@ async fn follow(store: &Store, lease: u64, runs: &dyn Runs) -> Result<Infallible
         note_unclaimed(&id, claims.at().revision);
     }
 
-    let mut changes = store.client.follow(store.keys.group("claims"), claims.at(), false);
+    let mut changes = store.follow(store.keys.group("claims"), claims.at(), false);
     loop {
         for change in changes.next().await? {
             if let (Some((_, id)), None) = (store.keys.split(&change.key), change.item) {

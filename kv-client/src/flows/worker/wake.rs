@@ -90,7 +90,7 @@ async fn follow(
     at: At,
     missed: &Notify,
 ) -> Refusal {
-    let mut waits = store.client.follow(store.keys.group("waits"), at, false);
+    let mut waits = store.follow(store.keys.group("waits"), at, false);
     loop {
         let changed = select! {
             biased;
@@ -142,7 +142,7 @@ async fn drive(store: &Store, cover: &mut Cover<Follower>, missed: &Notify) -> I
 
 impl Follower {
     fn new(store: &Store, keys: &KeyRange, after: At, delay: Duration) -> Self {
-        let (store, mut changes) = (store.clone(), store.client.follow(keys.clone(), after, false));
+        let (store, mut changes) = (store.clone(), store.follow(keys.clone(), after, false));
         let keys = keys.clone();
         let round = async move {
             let pause = match store.denials.unless_denied(&keys, changes.poll()).await {

@@ -58,6 +58,11 @@ impl WaitSet {
         self.woken.remove(&id).expect("a waiter leaves once")
     }
 
+    /// Returns the revision from which the watch of a waiter would continue. The waiter has not left.
+    pub(super) fn place(&self, id: u64) -> At {
+        self.waiters.get(&id).map_or_else(|| self.woken[&id], |waiter| waiter.place(self.quiet))
+    }
+
     fn wake(&mut self, id: u64, woken: Woken) {
         let Some(waiter) = self.waiters.remove(&id) else { return };
         self.woken.insert(id, waiter.place(self.quiet));
