@@ -25,10 +25,11 @@ async fn a_command_runs_while_the_lock_is_held() {
     // The store refuses the write with another fencing token. A command whose key is deleted is ended.
     let script = r#"[ "$0" != former ] || KV_LOCK_TOKEN=$((KV_LOCK_TOKEN - 1))
         [ "$0" != delete ] || { "$1" delete "$KV_LOCK_KEY" -q; exec tail -f /dev/null; }
+        [ "$0" != leave ] || exec "$1" delete "$KV_LOCK_KEY" -q
         "$1" txn -q <<EOF
         {"if":[{"key":"$KV_LOCK_KEY","create_rev":$KV_LOCK_TOKEN}],"then":[{"put":"report","value":"$0"}]}
 EOF"#;
-    for (word, code) in [("keep", 0), ("former", 4), ("delete", 9)] {
+    for (word, code) in [("keep", 0), ("former", 4), ("delete", 9), ("leave", 9)] {
         let command = ["sh", "-c", script, word, env!("CARGO_BIN_EXE_kv-client")];
         let guarded = real.run(&[&["lock", "jobs", "--"], &command[..]].concat()).await;
         assert_eq!(guarded.code, Some(code), "{word}: {guarded:?}");

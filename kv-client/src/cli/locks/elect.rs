@@ -62,7 +62,6 @@ impl Elect {
         let mut keeper = Keeper::new(&mut signals, &context.runtime)?;
         let held = hold::acquire(&election, &name, &mut signals, pending(), context).await?;
         let ran = guarded::run(command, &held, &name, &mut keeper, &mut signals, context).await;
-        hold::release(held, &name, context).await;
-        ran
+        Ok(hold::release(held, ran.unwrap_or_else(|exit| exit), &name, context).await)
     }
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use kv_client::api::{Item, KEY_SIZE_MAX};
-use kv_client::{AcquireError, HeldLock, Lock, Refusal, TIMEOUT_DEFAULT, TTL_DEFAULT, WriteError, terminal};
+use kv_client::{
+    AcquireError, HeldLock, Lock, Refusal, ReleaseError, TIMEOUT_DEFAULT, TTL_DEFAULT, WriteError, terminal,
+};
 use serde::Serialize;
 use tokio::select;
 
@@ -221,8 +223,7 @@ pub(crate) async fn hold(
             () = held.lease().lost() => context.fail(Exit::Lost, "lost", lost(name)),
         },
     };
-    release(held, name, context).await;
-    exit
+    release(held, exit, name, context).await
 }
 
 /// Returns the message for a lock that is lost.
@@ -231,12 +232,17 @@ pub(crate) fn lost(name: &Name) -> String {
 }
 
 /// Releases the lock, so that the next one in the queue need not wait until the lease ends.
-pub(crate) async fn release(held: HeldLock, name: &Name, context: &Context) {
+///
+/// Returns `exit`, unless that means success and the release shows that the lock was lost unnoticed.
+pub(crate) async fn release(held: HeldLock, exit: Exit, name: &Name, context: &Context) -> Exit {
     let is_lost = held.lease().is_lost();
-    let released = context.runtime.timeout(RELEASE_PATIENCE, held.release()).await;
-    if !matches!(released, Ok(Ok(()) | Err(kv_client::ReleaseError::Lost))) && !is_lost {
-        note(format_args!("{name} is released when its lease ends: no node answered"));
+    match context.runtime.timeout(RELEASE_PATIENCE, held.release()).await {
+        Ok(Err(ReleaseError::Lost)) if exit.code() == 0 => return Exit::Lost.because(lost(name)),
+        Ok(Ok(()) | Err(ReleaseError::Lost)) => {}
+        _ if is_lost => {}
+        _ => note(format_args!("{name} is released when its lease ends: no node answered")),
     }
+    exit
 }
 
 /// Maximum size of a name in bytes. A slash and the id of a lease follow it.

@@ -75,12 +75,10 @@ impl Lock {
         // Stdout belongs to the command, which need not write anything.
         let held = self.acquire(&name, &mut signals, pending(), context).await?;
         let ran = guarded::run(command, &held, &name, &mut keeper, &mut signals, context).await;
-        hold::release(held, &name, context).await;
-        ran
+        Ok(hold::release(held, ran.unwrap_or_else(|exit| exit), &name, context).await)
     }
 
-    /// Runs the command with the lock, unless it has started in the present period. Fails if it has not started for
-    /// another reason.
+    /// Runs the command with the lock, unless it has started in the present period.
     async fn run_once(
         &self,
         command: CommandLine<'_>,
@@ -113,11 +111,11 @@ impl Lock {
             guarded::run(command, &held, name, keeper, signals, context).await
         };
         let ran = run.await;
-        hold::release(held, name, context).await;
+        let exit = hold::release(held, ran.unwrap_or_else(|exit| exit), name, context).await;
         if ran.is_err() {
             turn.give_back(context).await;
         }
-        ran
+        Ok(exit)
     }
 
     async fn acquire(
