@@ -61,7 +61,9 @@ class Terminal:
         self.master, slave = pty.openpty()
         os.set_blocking(self.master, False)
         # The leader of a session gets the first terminal that it opens.
-        words = ["sh", "-c", f'exec "$@" <>{os.ttyname(slave)} >&0 2>&0', "-", *tool.words, "sh", "-c", script]
+        attach = ["sh", "-c", f'exec "$@" <>{os.ttyname(slave)} >&0 2>&0', "-"]
+        # If a script has started the tests in the background, they ignore SIGINT.
+        words = ["env", "--default-signal=INT", *attach, *tool.words, "sh", "-c", script]
         self.child = spawn(words, tool.rig.folder, tool.env)
         self.seen = b""
         for descriptor in self.master, slave:
@@ -171,6 +173,32 @@ def test_ctrl_c_reaches_the_job_once(tool: Tool) -> None:
     os.kill(worker if tool.is_flock else terminal.child.pid, signal.SIGUSR1)
     eventually("the later signal", (tool.rig.folder / "later").exists)
     assert (tool.rig.folder / "got").read_text() == "INT\n"
+
+
+@under("lock")
+def test_ctrl_c_reaches_a_command_in_another_process_group(tool: Tool) -> None:
+    terminal = Terminal(tool, "exec timeout 600 sh work")
+    tool.worker()
+    terminal.type(b"\x03")
+    assert terminal.code() == -signal.SIGINT
+    eventually("the lock is free", tool.is_free)
+
+
+@under("flock", "lock")
+def test_ctrl_c_returns_although_a_process_in_the_background_ignores_it(tool: Tool) -> None:
+    terminal = Terminal(tool, "trap '' HUP; sh work & wait")
+    tool.worker()
+    terminal.type(b"\x03")
+    assert terminal.code() == -signal.SIGINT
+    assert not tool.is_free()
+
+
+@under("flock", "lock")
+def test_a_script_needs_no_shebang(tool: Tool) -> None:
+    script = tool.rig.folder / "script"
+    script.write_text('echo "$1"\n')
+    script.chmod(0o700)
+    assert tool.rig.run(*tool.words, script, "$word", env=tool.env).stdout == "$word\n"
 
 
 @under("flock", "lock")

@@ -19,6 +19,7 @@ BLOCKS: list[str] = re.findall(r"^```\w*\n(.*?)^```", (TOP / "docs/guides/script
 AWKWARD = [b"web1\n", b"\n\n", b"@ops", b"-", b"--help", b"", b"a\0b\xff", b" $(exit 1) `x` 'y' \"z\" \\n %s * "]
 # A text that only this recipe has, for each recipe in the order of the page.
 MARKS = [
+    "--depth 1",
     "incr visits",
     "incr balance",
     "incr limit/alice",
@@ -64,7 +65,7 @@ class Shell:
         return self.rig.start("recipe", "sh", "-c", self.recipe(mark), env=self.env | env)
 
     def put(self, key: str, value: bytes, *options: str) -> None:
-        self.cluster.kv("put", *options, "--", key, "-", stdin=value)
+        self.cluster.kv("put", *options, "--", key, "-" if value else "", stdin=value)
 
     def get(self, key: str) -> bytes:
         return self.cluster.kv("get", "--raw", "--", key).raw
@@ -223,6 +224,13 @@ def test_a_worker_is_registered_with_its_lease(shell: Shell) -> None:
     shell.start("lease grant", KV_OUTPUT="json").wait_for_output("ttl_ms")
     assert shell.get("workers/7") == b"ready"
     assert 0 < int(shell.cluster.kv("ttl", "workers/7").stdout) <= 60
+
+
+def test_one_level_is_listed(shell: Shell) -> None:
+    for key in "billing/db/host", "billing/port", "region", "shop/port":
+        shell.put(f"config/{key}", b"1")
+    command, *lines = shell.recipe("--depth 1").splitlines()
+    assert shell.run(command.removeprefix("$ ")).stdout.splitlines() == lines
 
 
 def test_migrations_do_not_overlap(shell: Shell) -> None:

@@ -21,6 +21,8 @@ from kv_client import Client
 def handle(task):
     if task.startswith(b"deadly") and not kv.put(b"tried/" + task, "").existed:
         os.kill(os.getpid(), signal.SIGKILL)
+    if task == b"bad":
+        raise ValueError("bad")
     return task.upper()
 
 kv = Client(sys.argv[1])
@@ -89,7 +91,7 @@ class Recipes(unittest.TestCase):
         tasks = {f"jobs/{number:02}": f"task {number}" for number in range(40)}
         tasks.update({"jobs/03": "deadly 3", "jobs/25": "deadly 25"})
         results = self.kv.watch("done/", timeout=60)
-        self.kv.txn(put=tasks)
+        self.kv.txn(put={**tasks, "jobs/00-bad": "bad"})
         command = [sys.executable, "-c", recipe("A job queue") + WORKER, self.cluster.endpoints]
         workers = [subprocess.Popen(command, stderr=subprocess.DEVNULL) for _ in range(4)]
         for worker in workers:
@@ -103,5 +105,6 @@ class Recipes(unittest.TestCase):
 
         wanted = [(f"done/{key}".encode(), task.upper().encode()) for key, task in tasks.items()]
         self.assertEqual(sorted(change[:2] for change in done), wanted)
-        self.assertEqual(list(self.kv.list("jobs/")), [])
+        until(lambda: list(self.kv.list("jobs/")), [])
+        self.assertEqual(self.kv.get("failed/jobs/00-bad").value, b"ValueError('bad')")
         self.assertCountEqual([worker.poll() for worker in workers], [None, None, -signal.SIGKILL, -signal.SIGKILL])

@@ -17,7 +17,7 @@ mod example;
 struct Ports {
     endpoints: Vec<SocketAddr>,
     http: Vec<String>,
-    pids: Vec<u32>,
+    pids: Vec<String>,
 }
 
 fn fixture(nodes: &str, temporary: &Path) -> Command {
@@ -79,7 +79,7 @@ async fn a_test_can_kill_a_node_by_its_process_id() {
     let ports: Ports = serde_json::from_str(&client.line_with(&mut output, "").await).unwrap();
     assert_eq!(ports.pids.len(), 3);
 
-    let killed = Command::new("kill").args(["-KILL", &ports.pids[2].to_string()]).status().await.unwrap();
+    let killed = Command::new("kill").args(["-KILL", &ports.pids[2]]).status().await.unwrap();
     assert!(killed.success());
     client.eventually("the third node ends", async || UdpSocket::bind(ports.endpoints[2]).ok()).await;
 

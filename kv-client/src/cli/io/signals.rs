@@ -1,6 +1,6 @@
 //! Signals, for the commands that must finish something before they end.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::task::Poll;
 
@@ -26,9 +26,8 @@ pub(crate) struct Signals {
 
 enum Source {
     ThisProcess,
-    /// The signals to this process are ignored, because the front has got them too.
+    /// The signals to this process are ignored while the front runs, because it gets them too.
     Front(pipe::Receiver),
-    FrontHasEnded,
 }
 
 /// Signal with its origin. SIGKILL stands for the end of the front.
@@ -65,10 +64,9 @@ impl Signals {
         match &self.source {
             Source::ThisProcess => direct(self.next_own().await),
             Source::Front(front) => read_byte(front).await.and_then(Received::of_byte).unwrap_or_else(|| {
-                self.source = Source::FrontHasEnded;
+                self.source = Source::ThisProcess;
                 direct(Number::KILL)
             }),
-            Source::FrontHasEnded => pending().await,
         }
     }
 

@@ -49,8 +49,9 @@ impl Elect {
                 Exit::Usage.because("too many arguments: put the value in quotes, or a command after `--`")
             );
         }
-        let value = input::value(self.value)?;
-        let mut signals = Signals::catch()?;
+        let value = input::value(self.value.clone())?;
+        // Ctrl-Z stops a keeper that waits. Otherwise its command would start while the shell shows it as stopped.
+        let mut signals = if self.runs_command() { Signals::catch_ends()? } else { Signals::catch()? };
         let name = Name::new(self.name, context)?;
         // An election has the same keys as a lock.
         let election = self.ttl.lock(&name, context).value(value);

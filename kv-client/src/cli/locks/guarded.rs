@@ -29,8 +29,11 @@ pub(super) async fn run(
     signals: &mut Signals,
     context: &Context,
 ) -> Result<Exit, Exit> {
-    // A signal may have arrived while the lock was acquired.
+    // A signal may have arrived while the lock was acquired, or may have stopped this process since.
     signals.until(async {}).await?;
+    if held.lease().is_lost() {
+        return Err(Exit::Lost.because(hold::lost(name)));
+    }
     let mut job = keeper.start(command, |command| prepare(command, held))?;
     job.detach_keeper();
     select! {
@@ -56,21 +59,23 @@ async fn supervise(job: &mut Job<'_>, signals: &mut Signals) -> Exit {
         select! {
             biased;
             received = signals.receive() => {
-                is_asked_to_end |= received.is_ending();
+                is_asked_to_end |= received.is_ending() && !received.is_from_terminal;
                 job.pass_on(received);
             }
             exit = job.command_end() => break exit,
         }
     };
 
-    // flock(1) returns here, and the processes in the background keep its lock. But whoever stops a job waits for all of it.
-    if !is_asked_to_end && job.dismiss_front(exit) {
-        return job.end().await;
-    }
+    // flock(1) returns here, and the processes in the background keep its lock. But a supervisor that stops a job waits for all of it.
+    let is_dismissed = !is_asked_to_end && job.dismiss_front(exit);
     loop {
         select! {
             biased;
-            received = signals.receive() => job.pass_on(received),
+            received = signals.receive() => {
+                if !(is_dismissed && received.signal == Signal::KILL) {
+                    job.pass_on(received);
+                }
+            }
             exit = job.end() => return exit,
         }
     }

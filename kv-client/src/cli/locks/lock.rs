@@ -62,7 +62,8 @@ impl Lock {
     }
 
     async fn hold(&self, context: &Context) -> Result<Exit, Exit> {
-        let mut signals = Signals::catch()?;
+        // Ctrl-Z stops a keeper that waits. Otherwise its command would start while the shell shows it as stopped.
+        let mut signals = if self.runs_command() { Signals::catch_ends()? } else { Signals::catch()? };
         let name = Name::new(self.name.clone(), context)?;
         let Some(command) = CommandLine::new(&self.command) else {
             let held = self.acquire(&name, &mut signals, reader::end(), context).await?;

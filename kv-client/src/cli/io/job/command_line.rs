@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, Command};
 
 use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 use crate::cli::Exit;
 
@@ -38,10 +39,19 @@ impl<'a> CommandLine<'a> {
         found.map_err(|error| self.cannot_run(&error))
     }
 
-    pub(super) fn spawn(self, prepare: impl FnOnce(&mut Command)) -> Result<Child, Exit> {
-        let mut command = Command::new(self.program);
-        prepare(command.args(self.arguments));
-        command.spawn().map_err(|error| self.cannot_run(&error))
+    pub(super) fn spawn(self, prepare: impl Fn(&mut Command)) -> Result<Child, Exit> {
+        let spawn = |command: &mut Command| {
+            prepare(command.args(self.arguments));
+            command.spawn()
+        };
+        let child = match spawn(&mut Command::new(self.program)) {
+            // A script without `#!` is for the shell, as with flock(1).
+            Err(error) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) => {
+                spawn(Command::new("/bin/sh").args(["-c", r#"exec "$0" "$@""#]).arg(self.program))
+            }
+            child => child,
+        };
+        child.map_err(|error| self.cannot_run(&error))
     }
 
     fn cannot_run(self, error: &io::Error) -> Exit {

@@ -1,13 +1,16 @@
 //! The process that the user has started. It runs the same command line again as the keeper, and stands in for that.
 
-use std::io::{self, PipeReader, PipeWriter, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, PipeReader, PipeWriter, Read as _, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{self, Command};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{env, thread};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
+use signal_hook::flag;
 use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 use signal_hook::low_level::emulate_default_handler;
@@ -31,12 +34,19 @@ pub(crate) fn run() -> Exit {
 fn stand_in() -> io::Result<Exit> {
     let caught = signals::ending().chain(signals::FOR_THE_COMMAND).chain([Signal::CHILD]);
     let mut caught = SignalsInfo::<WithRawSiginfo>::new(caught.map(Signal::as_raw))?;
+    // The handler sets this, so it is known before the signal has ended the job.
+    let has_ctrl_c = Arc::new(AtomicBool::new(false));
+    if io::stdin().is_terminal() || io::stderr().is_terminal() {
+        flag::register(Signal::INT.as_raw(), Arc::clone(&has_ctrl_c))?;
+    }
     platform::adopt_orphans()?;
     let processes = Processes::from_now_on();
     let (keeper, mut to_keeper, from_keeper) = start_keeper()?;
-    thread::Builder::new().spawn(move || exit_when_told(from_keeper))?;
+    thread::Builder::new().spawn({
+        let has_ctrl_c = Arc::clone(&has_ctrl_c);
+        move || exit_when_told(from_keeper, &has_ctrl_c)
+    })?;
 
-    let mut has_ctrl_c = false;
     let status = loop {
         if let Some(status) = reap(keeper) {
             break status;
@@ -45,11 +55,9 @@ fn stand_in() -> io::Result<Exit> {
             let Some(signal) = Signal::from_named_raw(info.si_signo).filter(|it| *it != Signal::CHILD) else {
                 continue;
             };
-            let received =
-                Received { signal, is_from_terminal: platform::is_from_terminal(signal, info.si_code) };
-            has_ctrl_c |= received.is_from_terminal && signal == Signal::INT;
+            let is_from_terminal = platform::is_from_terminal(signal, info.si_code);
             // This fails only if the keeper has ended.
-            let _ = to_keeper.write_all(&[received.to_byte()]);
+            let _ = to_keeper.write_all(&[Received { signal, is_from_terminal }.to_byte()]);
         }
     };
 
@@ -61,10 +69,7 @@ fn stand_in() -> io::Result<Exit> {
         }
         return Ok(exit_of(status).because(format_args!("{KEEPER_NAME} was killed, so the command is too")));
     }
-    if has_ctrl_c && status.exit_status() == Some(Exit::Interrupted.code()) {
-        // A shell ends its script only if the signal has also ended the command that it waits for.
-        emulate_default_handler(Signal::INT.as_raw())?;
-    }
+    repeat_ctrl_c(exit_of(status).code(), &has_ctrl_c);
     Ok(exit_of(status))
 }
 
@@ -83,10 +88,18 @@ fn start_keeper() -> io::Result<(Pid, PipeWriter, PipeReader)> {
 }
 
 /// Ends this process if the keeper sends an exit code. It does when the command has ended, but other processes have not.
-fn exit_when_told(mut from_keeper: PipeReader) {
+fn exit_when_told(mut from_keeper: PipeReader, has_ctrl_c: &AtomicBool) {
     let mut code = [0];
     if from_keeper.read_exact(&mut code).is_ok() {
+        repeat_ctrl_c(code[0].into(), has_ctrl_c);
         process::exit(code[0].into());
+    }
+}
+
+/// Ends this process by SIGINT if Ctrl-C has ended the command. After an exit code, a shell would continue its script.
+fn repeat_ctrl_c(code: i32, has_ctrl_c: &AtomicBool) {
+    if code == Exit::Interrupted.code() && has_ctrl_c.load(Ordering::SeqCst) {
+        let _ = emulate_default_handler(Signal::INT.as_raw());
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use rpc_core::runtime::Runtime;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, setsid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpgrp, kill_process, setsid, wait};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::unix::pipe;
 use tokio::select;
@@ -32,6 +32,7 @@ pub(crate) struct Keeper {
     /// With a terminal, a job stays in the process group of the front, as under flock(1). Otherwise it has its own, so that
     /// a signal to the front's group reaches it once.
     has_terminal: bool,
+    front_group: Pid,
 }
 
 /// Command that was started, with its descendants.
@@ -70,19 +71,20 @@ impl Keeper {
 
         platform::adopt_orphans()?;
         platform::name_process(KEEPER_NAME);
+        let front_group = getpgrp();
         let has_terminal = File::open("/dev/tty").is_ok();
         if !has_terminal {
             setsid()?;
         }
         let child_ends = unix::signal(SignalKind::child())?;
-        Ok(Self { runtime: runtime.clone(), child_ends, to_front, has_terminal })
+        Ok(Self { runtime: runtime.clone(), child_ends, to_front, has_terminal, front_group })
     }
 
     /// Starts a command, after `prepare` has set its environment and its stdin.
     pub(crate) fn start(
         &mut self,
         line: CommandLine<'_>,
-        prepare: impl FnOnce(&mut Command),
+        prepare: impl Fn(&mut Command),
     ) -> Result<Job<'_>, Exit> {
         let mut processes = Processes::from_now_on();
         let mut child = line.spawn(|command| {
@@ -122,14 +124,15 @@ impl Job<'_> {
 
     /// Passes a signal of the front on. One that ends a process goes to the whole job, and others only to the command.
     pub(crate) fn pass_on(&mut self, received: Received) {
-        // The terminal has sent it to the whole process group.
-        if received.is_from_terminal {
-            return;
-        }
-        if received.is_ending() {
-            self.send(received.signal);
-        } else if self.exit.is_none() {
-            let _ = kill_process(self.command, received.signal);
+        let signal = received.signal;
+        // The terminal has sent its signals to the front's process group.
+        match (received.is_ending(), received.is_from_terminal) {
+            (true, false) => self.send(signal),
+            (true, true) => self.processes.send_outside(self.keeper.front_group, signal),
+            (false, false) if self.exit.is_none() => {
+                let _ = kill_process(self.command, signal);
+            }
+            (false, _) => {}
         }
     }
 

@@ -1,6 +1,6 @@
 //! Processes of a job.
 
-use rustix::process::{Pid, Signal, WaitStatus, kill_process};
+use rustix::process::{Pid, Signal, WaitStatus, getpgid, kill_process};
 
 use crate::cli::Exit;
 use crate::cli::io::platform::{self, Process};
@@ -32,6 +32,13 @@ impl Processes {
     /// Sends a signal to each process, parents first. One may have ended meanwhile, or belong to another user.
     pub(super) fn send(&self, signal: Signal) {
         for process in self.list() {
+            let _ = kill_process(process.id, signal);
+        }
+    }
+
+    /// As [`Processes::send`], without the members of a process group.
+    pub(super) fn send_outside(&self, group: Pid, signal: Signal) {
+        for process in self.list().filter(|process| getpgid(Some(process.id)) != Ok(group)) {
             let _ = kill_process(process.id, signal);
         }
     }

@@ -64,6 +64,8 @@ pub(super) async fn announce(
     let served = runtime.timeout(START_TIME_MAX, try_join_all(writes)).await;
     served.map_err(|_| anyhow!("the cluster did not serve within {START_TIME_MAX:?}"))??;
 
+    // Programs read the line as a map of lists of strings, as our example does.
+    let pids: Vec<String> = pids.iter().map(u32::to_string).collect();
     // A closed pipe is an error here. It is the only sign of a parent that ended before its id was read.
     let line = json!({ "endpoints": nodes, "http": urls, "pids": pids }).to_string();
     writeln!(io::stdout(), "{line}").context("cannot print the endpoints")
