@@ -261,6 +261,17 @@ def test_a_watch_reaps_orphans_and_spares_the_server_of_an_earlier_run(tool: Too
     assert state(worker) not in ("", "Z")
 
 
+@under("lock", "watch")
+@pytest.mark.parametrize("proc", [["--mount-proc"], []])
+def test_the_first_process_of_a_container_stops_its_job(tool: Tool, proc: list[str]) -> None:
+    tool.words = ["unshare", "--pid", "--fork", "--kill-child", *proc, *tool.words]
+    first = tool.start("""sh -c 'trap "echo stopping; touch go" TERM; . ./work'; echo not reached""")
+    tool.worker()
+    os.kill(children(first.pid)[0], signal.SIGTERM)
+    first.wait(code=143)
+    assert "stopping" in first.output() and (tool.rig.folder / "done").exists()
+
+
 @under("elect")
 def test_a_value_without_quotes_is_not_run(tool: Tool) -> None:
     tool.cluster.kv("elect", "job", "please", "touch", "ran", code=2, says="too many arguments")

@@ -6,7 +6,7 @@ mod linux;
 #[cfg(not(all(target_os = "linux", not(kv_portable))))]
 mod portable;
 
-pub(crate) use self::family::{Process, has_children};
+pub(crate) use self::family::{Group, Process, has_children};
 #[cfg(all(target_os = "linux", not(kv_portable)))]
 pub(crate) use self::linux::*;
 #[cfg(not(all(target_os = "linux", not(kv_portable))))]

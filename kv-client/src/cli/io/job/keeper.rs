@@ -10,7 +10,7 @@ use std::time::Duration;
 use std::{env, thread};
 
 use rpc_core::runtime::Runtime;
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpgrp, kill_process, setsid, wait};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, setsid, wait};
 use rustix::stdio::{dup2_stderr, dup2_stdin, dup2_stdout};
 use tokio::net::unix::pipe;
 use tokio::select;
@@ -20,7 +20,7 @@ use super::command_line::CommandLine;
 use super::front::{KEEPER_NAME, PIPES_VARIABLE};
 use super::processes::{Processes, exit_of};
 use crate::cli::Exit;
-use crate::cli::io::platform;
+use crate::cli::io::platform::{self, Group};
 use crate::cli::io::signals::{Received, Signals};
 
 /// Parent of the jobs, and of their orphans.
@@ -32,7 +32,7 @@ pub(crate) struct Keeper {
     /// With a terminal, a job stays in the process group of the front, as under flock(1). Otherwise it has its own, so that
     /// a signal to the front's group reaches it once.
     has_terminal: bool,
-    front_group: Pid,
+    front_group: Group,
 }
 
 /// Command that was started, with its descendants.
@@ -71,7 +71,7 @@ impl Keeper {
 
         platform::adopt_orphans()?;
         platform::name_process(KEEPER_NAME);
-        let front_group = getpgrp();
+        let front_group = platform::own_group();
         let has_terminal = File::open("/dev/tty").is_ok();
         if !has_terminal {
             setsid()?;

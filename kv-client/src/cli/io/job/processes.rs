@@ -1,9 +1,9 @@
 //! Processes of a job.
 
-use rustix::process::{Pid, Signal, WaitStatus, getpgid, kill_process};
+use rustix::process::{Pid, Signal, WaitStatus, kill_process};
 
 use crate::cli::Exit;
-use crate::cli::io::platform::{self, Process};
+use crate::cli::io::platform::{self, Group, Process};
 
 /// The descendants of this process that belong to one job.
 #[derive(Debug)]
@@ -37,8 +37,8 @@ impl Processes {
     }
 
     /// As [`Processes::send`], without the members of a process group.
-    pub(super) fn send_outside(&self, group: Pid, signal: Signal) {
-        for process in self.list().filter(|process| getpgid(Some(process.id)) != Ok(group)) {
+    pub(super) fn send_outside(&self, group: Group, signal: Signal) {
+        for process in self.list().filter(|process| process.group != group) {
             let _ = kill_process(process.id, signal);
         }
     }

@@ -10,7 +10,12 @@ pub(crate) struct Process {
     pub(crate) id: Pid,
     /// Child of this process that it is, or descends from.
     pub(crate) root: Pid,
+    pub(crate) group: Group,
 }
+
+/// Number of a process group in the system's list. It is no [`Pid`], because the group may have none in our PID namespace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Group(pub(super) i32);
 
 /// Process in the system's list. Its numbers may be those of an outer PID namespace, and its id is that of ours.
 #[derive(Clone, Copy, Debug)]
@@ -18,6 +23,7 @@ pub(super) struct Listed {
     pub(super) number: i32,
     pub(super) parent: i32,
     pub(super) id: Pid,
+    pub(super) group: Group,
 }
 
 /// Returns the descendants of the process with this number, parents first.
@@ -32,7 +38,7 @@ pub(super) fn descendants_of(ancestor: i32, all: impl Iterator<Item = Listed>) -
     while let Some((parent, root)) = parents.pop_front() {
         for child in children.remove(&parent).unwrap_or_default() {
             let root = root.unwrap_or(child.id);
-            found.push(Process { id: child.id, root });
+            found.push(Process { id: child.id, root, group: child.group });
             parents.push_back((child.number, Some(root)));
         }
     }

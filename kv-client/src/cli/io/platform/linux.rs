@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, getpid, set_child_subreaper};
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-use super::family::{Listed, Process, descendants_of, has_children};
+use super::family::{Group, Listed, Process, descendants_of, has_children};
 
 /// Syncs all files in a folder at once. A sync for each one would take hours for a million keys.
 pub(crate) fn sync_files(_path: &Path, folder: &File) -> io::Result<()> {
@@ -41,6 +41,11 @@ pub(crate) fn is_from_terminal(signal: Signal, code: i32) -> bool {
     code == SI_KERNEL && matches!(signal, Signal::INT | Signal::QUIT | Signal::WINCH)
 }
 
+/// Returns the process group of this process.
+pub(crate) fn own_group() -> Group {
+    Status::read(Path::new("/proc/self")).map(|own| own.group).unwrap_or_default()
+}
+
 /// Returns the descendants of this process, parents first. Without [`ADOPTS_ORPHANS`], the members of `group` count too.
 pub(crate) fn descendants(_group: Option<Pid>) -> Vec<Process> {
     if !has_children() {
@@ -52,7 +57,8 @@ pub(crate) fn descendants(_group: Option<Pid>) -> Vec<Process> {
     let listed = fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
         let number = entry.file_name().to_str()?.parse().ok()?;
         let status = Status::read(&entry.path())?;
-        Some(Listed { number, parent: status.parent, id: Pid::from_raw(*status.ids.get(depth)?)? })
+        let id = Pid::from_raw(*status.ids.get(depth)?)?;
+        Some(Listed { number, parent: status.parent, id, group: status.group })
     });
     descendants_of(own.ids[0], listed)
 }
@@ -60,6 +66,7 @@ pub(crate) fn descendants(_group: Option<Pid>) -> Vec<Process> {
 /// Fields of `/proc/PID/status`.
 struct Status {
     parent: i32,
+    group: Group,
     /// Id in each PID namespace, from that of `/proc` inwards. There is at least one.
     ids: Vec<i32>,
 }
@@ -75,6 +82,7 @@ impl Status {
         };
         // A kernel without PID namespaces lacks the first field.
         let ids = numbers("NSpid:").or_else(|| numbers("Pid:")).filter(|ids| !ids.is_empty())?;
-        Some(Self { parent: *numbers("PPid:")?.first()?, ids })
+        let group = numbers("NSpgid:").and_then(|groups| groups.first().copied()).map(Group);
+        Some(Self { parent: *numbers("PPid:")?.first()?, group: group.unwrap_or_default(), ids })
     }
 }

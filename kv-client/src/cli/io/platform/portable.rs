@@ -10,7 +10,7 @@ use rustix::termios::tcgetpgrp;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-use super::family::{Listed, Process, descendants_of, has_children};
+use super::family::{Group, Listed, Process, descendants_of, has_children};
 
 /// `sync` may return before the writes are done, and reports no error. So each file is passed to the disk by itself, and
 /// one `F_FULLFSYNC` at the end flushes the cache of the disk for all of them.
@@ -51,6 +51,10 @@ pub(crate) fn is_from_terminal(signal: Signal, _code: i32) -> bool {
     matches!(signal, Signal::INT | Signal::QUIT | Signal::WINCH) && tcgetpgrp(io::stdin()) == Ok(getpgrp())
 }
 
+pub(crate) fn own_group() -> Group {
+    Group(getpgrp().as_raw_pid())
+}
+
 pub(crate) fn descendants(group: Option<Pid>) -> Vec<Process> {
     if !has_children() && group.is_none_or(|group| test_kill_process_group(group).is_err()) {
         return Vec::new();
@@ -68,7 +72,8 @@ pub(crate) fn descendants(group: Option<Pid>) -> Vec<Process> {
         let [number, parent, its_group] = numbers[..] else { return None };
         // The group is all that still connects an orphan with its job.
         let parent = if group.is_some_and(|group| group.as_raw_pid() == its_group) { own } else { parent };
-        Some(Listed { number, parent, id: Pid::from_raw(number).filter(|id| *id != ps_id)? })
+        let id = Pid::from_raw(number).filter(|id| *id != ps_id)?;
+        Some(Listed { number, parent, id, group: Group(its_group) })
     });
     descendants_of(own, listed)
 }
