@@ -14,7 +14,7 @@ VERSION = tomllib.loads((TOP / "Cargo.toml").read_text())["workspace"]["package"
 THREE_NUMBERS = re.compile(r"(?<!\d)(?<!\d\.)(\d+\.\d+)\.\d+(?!\.?\d)")
 
 # Only these pages may name earlier versions. The last one tells authors of clients which fields older nodes omit.
-HISTORICAL = {"CHANGELOG.md", "docs/guides/upgrade.md", "docs/internals/client-protocol.md"}
+HISTORICAL = {"CHANGELOG.md", "docs/guides/upgrade.md", "kv-client/PROTOCOL.md"}
 
 
 def test_the_manual_names_only_the_current_version(rig: Rig) -> None:
