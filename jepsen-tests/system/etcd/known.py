@@ -1,4 +1,4 @@
-"""Differences from etcd 3.5.1 that the comparison accepts. Each must be a part of "What differs" in docs/reference/http.md."""
+"""Differences from etcd 3.5.1 that the comparison accepts. Each must be in "What differs" of docs/reference/etcd-api.md."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from rig import TOP
 from .client import Refusal
 from .messages import Fields, Message, covers
 
-MANUAL = TOP / "docs/reference/http.md"
+MANUAL = TOP / "docs/reference/etcd-api.md"
 
 
 class Known(Enum):
@@ -37,7 +37,7 @@ class Known(Enum):
 
 def undocumented() -> list[Known]:
     """Returns the differences that the manual does not name."""
-    after_title = MANUAL.read_text().partition("**What differs from etcd**")[2]
+    after_title = MANUAL.read_text().partition("## What differs from etcd")[2]
     table = after_title.strip().partition("\n\n")[0]
     return [known for known in Known if known.value not in table]
 

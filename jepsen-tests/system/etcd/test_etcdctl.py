@@ -1,4 +1,4 @@
-"""etcd's own programs at the HTTP port (docs/reference/http.md): etcdctl, and a program with its client for Go."""
+"""etcd's own programs at the HTTP port (docs/reference/etcd-api.md): etcdctl, and a program with its client for Go."""
 
 from __future__ import annotations
 

@@ -122,7 +122,7 @@ impl Caller {
 /// Header and contents of an answer.
 type Answer = (Option<ResponseHeader>, ResponseOp);
 
-/// Returns the meaning of a status, as docs/reference/http.md defines it.
+/// Returns the meaning of a status, as docs/reference/etcd-api.md defines it.
 fn outcome_of(code: u32, text: &str) -> Outcome {
     match (code, text) {
         (UNAVAILABLE | RESOURCE_EXHAUSTED, _) => Outcome::NotDone,
