@@ -94,6 +94,6 @@ def test_the_rollback(rig: Rig, count: int) -> None:
 
 @pytest.mark.gate
 def test_the_fault_tests(rig: Rig) -> None:
-    for command in commands("A first run", "TESTING.md"):
+    for command in commands("A first run", "docs/guides/partition-tests.md"):
         draws_a_seed = command.text.startswith("jepsen-tests run ")
         type_line(rig, command, f"--seed {rig.seed} --out {rig.folder}" if draws_a_seed else "")
