@@ -27,7 +27,7 @@ pub struct Heading {
     pub kind: Kind,
     /// State to which it leads.
     pub end: Position,
-    /// `None` below format level 8, so that earlier programs can read the piece.
+    /// History of the piece. Nodes always name it. Stored pieces from below format level 8 have none.
     pub origin: Option<Origin>,
     /// Lowest hour in whose folder a segment may be, from [`Catalogue::hour_min`](crate::Catalogue::hour_min).
     pub hour_min: u64,

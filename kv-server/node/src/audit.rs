@@ -127,7 +127,7 @@ pub struct Removal {
     /// Wall clock of the leader at that revision.
     pub time_ms: u64,
     pub user: Option<String>,
-    /// Their lease has expired. Known since format level 10.
+    /// Their lease has expired.
     pub has_expired: bool,
     pub keys: Vec<RemovedKey>,
 }

@@ -33,6 +33,7 @@ use self::uploader::Uploader;
 use self::verifier::Verifier;
 use crate::machine::KvMachine;
 use crate::memory::BackupLimits;
+use crate::replica::readiness;
 
 pub(crate) mod changes;
 mod earlier;
@@ -103,9 +104,7 @@ impl Backups {
             tokio::select! {
                 biased;
                 _ = self.node.stopped() => {}
-                () = self.upload_while_leading() => {}
-                () = Verifier::run(&self.inspector, &self.progress, &self.peer, self.schedule.changes) => {}
-                () = self.lookups.run() => {}
+                () = self.work() => {}
             }
         })
     }
@@ -142,6 +141,19 @@ impl Backups {
         }
     }
 
+    async fn work(&self) {
+        while !readiness::has_serving_level(&self.node) {
+            self.runtime.sleep(ROLE_CHECK).await;
+        }
+
+        tokio::select! {
+            biased;
+            () = self.upload_while_leading() => {}
+            () = Verifier::run(&self.inspector, &self.progress, &self.peer, self.schedule.changes) => {}
+            () = self.lookups.run() => {}
+        }
+    }
+
     async fn upload_while_leading(&self) {
         let Self { schedule, keep, progress, inspector, hurry, .. } = self;
         let uploader = Uploader { inspector, schedule: *schedule, keep: *keep, progress, hurry };
@@ -165,7 +177,7 @@ impl Backups {
     }
 }
 
-/// Time between two looks at the node's role.
+/// Time between two looks at the node's role, or at its format level.
 const ROLE_CHECK: Duration = Duration::from_millis(250);
 /// Time between two looks at the uploads of a node that stops.
 const FLUSH_CHECK: Duration = Duration::from_millis(10);

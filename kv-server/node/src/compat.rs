@@ -1,4 +1,3 @@
-//! Support for earlier releases: methods for their programs, and watches in their clusters.
+//! Support for earlier releases: methods for their programs.
 
-mod plain_changes;
 mod port_hooks;

@@ -61,7 +61,7 @@ pub const VALUE_SIZE_MAX: usize = 2 * 1024 * 1024;
 #[doc(hidden)]
 pub const HUGE_VALUE_SIZE_MAX: usize = 10 * 1024 * 1024;
 /// Maximum size of a value in bytes before format level 4.
-pub(crate) const SMALL_VALUE_SIZE_MAX: usize = 1024 * 1024;
+const SMALL_VALUE_SIZE_MAX: usize = 1024 * 1024;
 /// Maximum number of keys that a transaction changes, and that a lease has, before `LEVEL_BULK`. Part of the log
 /// format.
 pub(crate) const CHANGED_KEYS_MAX: usize = 4_096;
@@ -105,10 +105,6 @@ const CLASS_FOLLOW: u8 = 14;
 const CLASS_ALARMS: u8 = 15;
 /// Format number of commands and answers since format level 1.
 const FORMAT_TRANSACTION: u8 = 2;
-
-/// Earlier name of [`KeyCommand`].
-#[deprecated(note = "renamed to KeyCommand")]
-pub type Command = KeyCommand;
 
 impl TransactionCommand {
     /// Encodes the command for the log.
@@ -285,7 +281,7 @@ fn writer(rows: &dyn VersionedRows, sender: &Caller) -> Bytes {
 }
 
 /// Returns the maximum size of a value in bytes at a format level.
-pub(crate) fn value_size_max(level: u8) -> usize {
+fn value_size_max(level: u8) -> usize {
     if level < LEVEL_LARGE { SMALL_VALUE_SIZE_MAX } else { VALUE_SIZE_MAX }
 }
 

@@ -13,7 +13,6 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join;
 use kv_client_protocol::api::{
     ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
     GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, MemberChange, OpenRequest, Opened, PROTOCOL,
@@ -41,7 +40,6 @@ use self::watches::{Watches, WatchesState};
 use crate::backup::Backups;
 use crate::follow::Follow;
 use crate::machine::KvMachine;
-use crate::machine::levels::LEVEL_VERSIONS;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
@@ -210,8 +208,6 @@ async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
     done.unwrap_or_else(|_| Err(KvError::Draining.into()))
 }
 
-/// Time that a cluster of which all members answer needs at most to support a new format.
-const RAISE_TIME: Duration = Duration::from_secs(1);
 /// Time for which a request waits at a member without data. That is enough for the first election of a cluster.
 const DATA_TIME: Duration = Duration::from_millis(500);
 /// Maximum time reserved for sending the answer.
@@ -224,46 +220,6 @@ fn answer_by(now: Instant, deadline: Instant) -> Instant {
 }
 
 impl Running {
-    /// Waits a moment until the cluster supports history, transactions and leases.
-    ///
-    /// # Errors
-    /// [`KvError::Denied`], which names the members that run an older version. [`KvError::NotLeader`] if this
-    /// node knows none, for example because it is still receiving the state.
-    async fn require_versions(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
-        Ok(self.require_level(runtime, LEVEL_VERSIONS, deadline).await?)
-    }
-
-    /// As [`Running::require_versions`], for what the cluster supports since a format level.
-    async fn require_level(&self, runtime: &Runtime, level: u8, deadline: Instant) -> Result<(), Error> {
-        if self.node.level() >= level {
-            return Ok(());
-        }
-        // Boxed because it is large, and few requests need it.
-        Box::pin(self.wait_for_level(runtime, level, deadline)).await
-    }
-
-    async fn wait_for_level(&self, runtime: &Runtime, level: u8, deadline: Instant) -> Result<(), Error> {
-        let node = &self.node;
-        let until = deadline.min(runtime.now() + RAISE_TIME);
-        if node.wait_for(|_| node.level() >= level, until).await.is_ok() {
-            return Ok(());
-        }
-        let until = deadline.min(until + RAISE_TIME);
-        let (holding, lagging) = join(node.holding_below(level, until), node.lagging(until)).await;
-        if !holding.is_empty() {
-            let names: Vec<_> = holding.into_iter().map(|it| refusal::hint(it).to_string()).collect();
-            let reason = format!(
-                "this needs format level {level}: start {} without --format-level-max",
-                names.join(", ")
-            );
-            return Err(KvError::Denied { reason }.into());
-        }
-        if lagging.is_empty() {
-            return Err(KvError::NotLeader { leader: self.other_leader() }.into());
-        }
-        Err(Error::NotUpdated(lagging.into_iter().map(refusal::hint).collect()))
-    }
-
     /// Holds clients back while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
     fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
         let is_held =

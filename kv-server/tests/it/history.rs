@@ -81,7 +81,7 @@ fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
             cluster.crash(node);
             cluster.wipe(node);
         }
-        cluster.start_holding(3, Some(6)).await;
+        cluster.start_holding(3, Some(10)).await;
         cluster.start(1).await;
         cluster.start(2).await;
         let before = put(&cluster, "k", "1").await;
@@ -89,12 +89,12 @@ fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
             change(&cluster, MemberChange::Lead { id: Some(leader) }).await;
             cluster.clock.sleep(Duration::from_secs(2)).await;
             let node = cluster.server(leader).node().clone();
-            let holding = node.holding_below(7, Instant::from_nanos(u64::MAX / 2)).await;
-            assert_eq!((levels(&cluster), holding.iter().map(|it| it.id).collect()), ([6; 3], vec![3]));
+            let holding = node.holding_below(11, Instant::from_nanos(u64::MAX / 2)).await;
+            assert_eq!((levels(&cluster), holding.iter().map(|it| it.id).collect()), ([10; 3], vec![3]));
         }
         cluster.crash(3);
         cluster.clock.sleep(Duration::from_secs(4)).await;
-        assert_eq!(cluster.server(1).node().level(), 6);
+        assert_eq!(cluster.server(1).node().level(), 10);
 
         cluster.start(3).await;
         cluster.eventually("the switch", async || (levels(&cluster) == [11; 3]).then_some(())).await;
@@ -107,12 +107,12 @@ fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
     on_cluster(7, 3, async |cluster: Cluster| {
         put(&cluster, "k", "1").await;
         cluster.crash(3);
-        cluster.start_holding(3, Some(6)).await;
+        cluster.start_holding(3, Some(10)).await;
         assert_eq!(cluster.get(3, "k").await, Some(key("1")));
 
         cluster.crash(3);
         cluster.wipe(3);
-        cluster.start_holding(3, Some(6)).await;
+        cluster.start_holding(3, Some(10)).await;
         change(&cluster, MemberChange::Replace { old: 3, address: None }).await;
         assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [11; 3]));
     });

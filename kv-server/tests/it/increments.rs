@@ -156,36 +156,6 @@ fn an_increment_keeps_the_lease_and_needs_both_rights() {
 }
 
 #[test]
-fn an_increment_is_refused_below_its_format_level() {
-    on_cluster(6, 3, async |cluster: Cluster| {
-        for node in ALL {
-            cluster.crash(node);
-            cluster.wipe(node);
-        }
-        for node in ALL {
-            cluster.start_holding(node, Some(8)).await;
-        }
-        cluster.leader(&ALL).await;
-        let client = cluster.library();
-        assert_refused(client.increment("n", 1).await, "format level 9");
-
-        for node in ALL {
-            cluster.crash(node);
-            cluster.start_holding(node, Some(9)).await;
-        }
-        cluster.eventually("level 9", async || (cluster.server(1).node().level() == 9).then_some(())).await;
-        let one = || Increment::new("n", 1);
-        assert_eq!(client.increment_with(one()).await.unwrap().value, 1);
-        for increment in [one().min(0), one().max(9), one().ttl(WINDOW)] {
-            assert_refused(client.increment_with(increment).await, "format level 10");
-        }
-        // Members of the earlier version refuse this entry, so all must.
-        let (puts, increments) = largest_transaction();
-        assert_refused(client.commit(puts).with_increments(increments).await, "limit");
-    });
-}
-
-#[test]
 fn bounds_hold_among_concurrent_increments() {
     on_cluster(7, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

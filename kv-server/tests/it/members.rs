@@ -1,11 +1,11 @@
 //! Tests of the members as clients see them: through the library in a simulation, and through etcd's API of processes.
 
-use kv_client::api::{ChangeError, KvError, MemberChange, RosterChange, RosterError};
+use kv_client::api::{MemberChange, RosterChange, RosterError};
 use kv_port::Node;
 use rpc_core::rpc::CallError;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{self, ALL, Cluster, on_cluster};
+use crate::support::cluster::{ALL, Cluster, on_cluster};
 use crate::support::http::request;
 use crate::support::process::{Client, address, free_ports, kv_server, single};
 
@@ -39,30 +39,6 @@ fn every_node_lists_a_change_at_once_and_a_replaced_member_keeps_its_id() {
         cluster.crash(1);
         cluster.crash(2);
         assert_eq!(port.roster().await.unwrap().members.len(), 4);
-    });
-}
-
-#[test]
-fn a_cluster_below_level_7_lists_its_members_and_names_what_holds_it_back() {
-    on_cluster(2, 3, async |cluster: Cluster| {
-        for node in ALL {
-            cluster.crash(node);
-            cluster.wipe(node);
-        }
-        for node in ALL {
-            cluster.start_holding(node, Some(6)).await;
-        }
-        cluster.leader(&ALL).await;
-        let roster = cluster.library().roster().await.unwrap();
-        assert!(!roster.is_replicated);
-        assert_eq!(roster.find("2").unwrap().address, cluster::address(2).to_string());
-        let refused = cluster.library().roster_change(adding("127.0.0.1:2380")).await;
-        let Err(CallError::Method(RosterError::Change(ChangeError::Refused(KvError::Denied { reason })))) =
-            refused
-        else {
-            panic!("{refused:?}");
-        };
-        assert!(reason.contains("this needs format level 7"), "{reason}");
     });
 }
 

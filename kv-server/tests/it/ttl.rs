@@ -158,21 +158,6 @@ fn an_expiry_differs_from_a_delete_and_from_a_revocation() {
 }
 
 #[test]
-fn the_cause_of_a_removal_is_unknown_below_its_format_level() {
-    on_cluster(5, 3, async |cluster: Cluster| {
-        for node in ALL {
-            cluster.crash(node);
-            cluster.wipe(node);
-        }
-        for node in ALL {
-            cluster.start_holding(node, Some(9)).await;
-        }
-        cluster.leader(&ALL).await;
-        assert_eq!(delete_and_expire(&cluster.library()).await, [None, None]);
-    });
-}
-
-#[test]
 fn only_a_user_who_may_read_a_key_learns_of_its_ttl() {
     on_cluster(6, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;

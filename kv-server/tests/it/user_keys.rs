@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Access, At, AuthChange, AuthError, Caller, ChangesRequest, KeyRange, KvError, ROOT, Resolved,
-    VersionsRequest, WriteOp, WriteReply, WriteRequest,
+    Access, At, AuthChange, AuthError, Caller, KeyRange, KvError, ROOT, Resolved, VersionsRequest, WriteOp,
+    WriteReply, WriteRequest,
 };
 use kv_client::{Client, Outcome, Reason, Refusal, UserKey};
 use kv_server::server::ServerConfig;
@@ -162,7 +162,6 @@ fn a_new_key_works_at_once_on_every_node() {
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests single requests for changes")]
 fn a_removed_user_is_gone_within_a_second() {
     simulate(62, 3, with_key, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
@@ -174,9 +173,7 @@ fn a_removed_user_is_gone_within_a_second() {
         let after = At { cluster: cluster.status(1).await.unwrap().cluster, revision };
         let (watching, clock) = (alice.clone(), cluster.clock.clone());
         let watch = cluster.clock.spawn("watch", async move {
-            let request =
-                ChangesRequest { keys: KeyRange::of_prefix("a"), after, wait_ms: 4_000, previous: false };
-            (watching.next_changes(request).await, clock.now())
+            (watching.follow(KeyRange::of_prefix("a"), after, false).poll().await, clock.now())
         });
         cluster.clock.sleep(Duration::from_millis(500)).await;
         change(&root, AuthChange::DeleteUser("alice".to_owned())).await;

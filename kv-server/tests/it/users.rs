@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use kv_client::api::{
-    Access, At, AuthAnswer, AuthChange, AuthError, AuthQuestion, Caller, ChangeError, ChangesRequest,
-    Condition, Consistency, Credentials, KeyRange, KvError, LeasesRequest, MemberChange, Operation, ROOT,
-    ReadRequest, Relation, RenewRequest, Test, Transaction, VersionsRequest, Wanted,
+    Access, At, AuthAnswer, AuthChange, AuthError, AuthQuestion, Caller, ChangeError, Condition, Consistency,
+    Credentials, KeyRange, KvError, LeasesRequest, MemberChange, Operation, ROOT, ReadRequest, Relation,
+    RenewRequest, Test, Transaction, VersionsRequest, Wanted,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal, Token};
-use kv_port::Node as _;
+use kv_port::{Credential, Node as _, RequestContext};
 use rpc_core::rpc::CallError;
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};
@@ -16,7 +16,6 @@ use crate::support::users::{add, change, enable, reason, user, written};
 
 /// Every kind of request that the HTTP port makes for its clients, against every kind of client.
 #[test]
-#[expect(deprecated, reason = "it tests single requests for changes")]
 fn each_request_is_allowed_to_those_who_have_the_rights() {
     on_cluster(41, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
@@ -69,7 +68,6 @@ fn each_request_is_allowed_to_those_who_have_the_rights() {
             let (keys, consistency) = (KeyRange::of_prefix("a/"), Consistency::Linearizable);
             let read = |keys| ReadRequest { keys, at: None, limit: 9, what: Wanted::Values, consistency };
             let after = At { cluster: Some(id), revision: performed.revision };
-            let changes = ChangesRequest { keys: keys.clone(), after, wait_ms: 0, previous: false };
             let versions = VersionsRequest { key: key("a/1"), before: None, limit: 1 };
             let leases = |keys| LeasesRequest { from: 0, limit: 9, keys, consistency };
             let exists = Condition { key: key("a/1"), relation: Relation::Greater, test: Test::Created(0) };
@@ -80,7 +78,10 @@ fn each_request_is_allowed_to_those_who_have_the_rights() {
                 ("get", mark(client.get("a/1").await.map(drop))),
                 ("list", mark(client.read(read(keys)).await.map(drop))),
                 ("list more", mark(client.read(read(KeyRange::of_prefix("a"))).await.map(drop))),
-                ("watch", mark(client.next_changes(changes).await.map(drop))),
+                (
+                    "watch",
+                    mark(client.follow(KeyRange::of_prefix("a/"), after, false).poll().await.map(drop)),
+                ),
                 ("history", mark(client.versions(versions).await.map(drop))),
                 ("audit", mark(client.audit(KeyRange::of_prefix("a/"), after).poll().await.map(drop))),
                 ("put", if written(&client.put("a/1", "y").await).is_ok() { 'x' } else { '-' }),
@@ -144,7 +145,6 @@ fn each_request_is_allowed_to_those_who_have_the_rights() {
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests single requests for changes")]
 fn a_watch_ends_within_a_second_after_its_rights() {
     on_cluster(43, 3, async |cluster: Cluster| {
         cluster.leader(&ALL).await;
@@ -155,9 +155,8 @@ fn a_watch_ends_within_a_second_after_its_rights() {
         let watch = |caller: Caller| {
             let (client, clock) = (root.acting_for(caller), cluster.clock.clone());
             let after = At { cluster: id, revision };
-            let request =
-                ChangesRequest { keys: KeyRange::of_prefix("a"), after, wait_ms: 4_000, previous: false };
-            cluster.clock.spawn("watch", async move { (client.next_changes(request).await, clock.now()) })
+            let mut changes = client.follow(KeyRange::of_prefix("a"), after, false);
+            cluster.clock.spawn("watch", async move { (changes.poll().await, clock.now()) })
         };
         let anyone = watch(Caller::Anyone);
         cluster.clock.sleep(Duration::from_millis(500)).await;
@@ -204,7 +203,6 @@ fn a_node_without_a_leader_serves_only_the_key_of_the_cluster() {
 }
 
 #[test]
-#[expect(deprecated, reason = "released programs use these methods")]
 fn a_token_is_valid_on_every_node_until_the_password_changes() {
     on_cluster(45, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;
@@ -221,24 +219,27 @@ fn a_token_is_valid_on_every_node_until_the_password_changes() {
         let other = others(leader)[0];
         cluster.crash(other);
         cluster.start(other).await;
+        let identify = async |node, token: &str| {
+            let login = cluster.port(node).identify(Credential::Token(token)).await;
+            login.map(|login| login.caller).map_err(|error| error.auth())
+        };
         for node in ALL {
-            assert_eq!(cluster.server(node).user_of(token.clone()).await, Ok("alice".to_owned()), "{node}");
+            assert_eq!(identify(node, &token).await, Ok(user("alice")), "{node}");
         }
         let changed = AuthChange::ChangePassword { name: "alice".to_owned(), password: "new".to_owned() };
         change(&root, changed).await;
         // A follower learns of it with the next entry.
         cluster.clock.sleep(Duration::from_millis(500)).await;
         for node in ALL {
-            let refused = cluster.server(node).user_of(token.clone()).await.unwrap_err();
-            assert_eq!(refused.auth_error(), Some(AuthError::InvalidToken), "{node}");
+            assert_eq!(identify(node, &token).await, Err(Some(AuthError::InvalidToken)), "{node}");
         }
         let token = root.authenticate(credentials("new")).await.unwrap().token;
-        let server = cluster.server(leader);
-        assert_eq!(server.user_of(token).await, Ok("alice".to_owned()));
+        assert_eq!(identify(leader, &token).await, Ok(user("alice")));
 
         // Only the user of a write may settle it.
         let write = Token { cluster: 1, session: 2, sequence: 3, expires_ms: 4 };
-        let name = server.write_token(&user("alice"), &write);
+        let port = cluster.port(leader);
+        let name = port.write_name(&user("alice"), &write);
         for (caller, text, is_own) in [
             (user("alice"), &name, true),
             (user("bob"), &name, false),
@@ -246,7 +247,8 @@ fn a_token_is_valid_on_every_node_until_the_password_changes() {
             (Caller::Root, &name, true),
             (Caller::Root, &write.to_string(), true),
         ] {
-            assert_eq!(server.own_write(&caller, text).is_ok(), is_own, "{caller:?} {text}");
+            let context = RequestContext { login: caller.clone().into(), ..RequestContext::port() };
+            assert_eq!(port.own_write(context, text.clone()).await.is_ok(), is_own, "{caller:?} {text}");
         }
     });
 }

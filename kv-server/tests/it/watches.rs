@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{KeyRange, KvError, WatchRequest};
+use kv_client::api::{At, KeyRange, KvError, WatchRequest};
 use rpc_core::rpc::CallError;
 
 use crate::support::cluster::{ALL, Cluster, on_cluster, others};
@@ -30,7 +30,6 @@ fn a_node_that_lost_its_leader_ends_the_watches_that_wait() {
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_that_waits_notices_soon_that_its_node_has_died() {
     // The second time exceeds the timeout of the client.
     for dies_after in [2, 7].map(Duration::from_secs) {
@@ -40,7 +39,8 @@ fn a_watch_that_waits_notices_soon_that_its_node_has_died() {
             order.sort_by_key(|node| *node != leader);
             let watcher = client_of(&cluster, 9_001, order);
             let begin = watcher.put("k", "1").await.committed().unwrap().revision;
-            let mut watch = watcher.watch(KeyRange::of_prefix("k"), begin);
+            let mut watch =
+                watcher.follow(KeyRange::of_prefix("k"), At { cluster: None, revision: begin }, false);
             let change = async {
                 cluster.clock.sleep(dies_after).await;
                 cluster.crash(leader);

@@ -1,11 +1,12 @@
 //! Deletes and leases with more keys than one answer of a watch has, on three nodes in a simulated world.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
     At, Attach, CHANGED_KEYS_MAX, ChangesRequest, KeyRange, KvError, KvExtensionsClient, KvStoreClient,
-    Operation, OperationResult, PartRequest, Transaction,
+    Operation, OperationResult, PartRequest, Transaction, WatchRequest,
 };
 use kv_server::server::ServerConfig;
 use raft_node::config::LogRetention;
@@ -37,7 +38,6 @@ async fn wait_for_equal_states(cluster: &Cluster) {
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests the released watch as well")]
 fn a_watch_continues_within_a_large_revision_at_another_node() {
     simulate(
         75,
@@ -50,11 +50,15 @@ fn a_watch_continues_within_a_large_revision_at_another_node() {
             let (keys, after) = (KeyRange::default(), At { cluster: None, revision: before });
             let expected: Vec<_> = (0..COUNT).map(name).collect();
 
-            let whole = client.follow(keys.clone(), after, true).next().await.unwrap();
+            let mut watch = client.follow(keys.clone(), after, true);
+            let whole = watch.next().await.unwrap();
             assert!(whole.iter().all(|change| change.previous.is_some() && change.revision == before + 1));
             assert_eq!(whole.into_iter().map(|change| change.key).collect::<Vec<_>>(), expected);
-            let mut released = client.watch(keys.clone(), before);
-            assert_eq!(released.next().await.unwrap().len() as u64, COUNT);
+            // After this refusal, a client of `kv.watch` reads the revision in parts.
+            let request = WatchRequest { keys: keys.clone(), after: before, wait_ms: 0 };
+            let leader = cluster.at(cluster.leader(&ALL).await);
+            let refused = leader.watch(request).timeout(CALL).await;
+            assert_matches!(refused, Err(CallError::Method(KvError::Compacted { after })) if after == before + 1);
 
             let mut request = PartRequest { keys, after, offset: 0, previous: false };
             let mut reported = Vec::new();
@@ -70,7 +74,7 @@ fn a_watch_continues_within_a_large_revision_at_another_node() {
             }
             assert_eq!(reported, expected);
             commit(&client, Transaction::default().then(Operation::put("later", "1"))).await;
-            assert_eq!(released.next().await.unwrap()[0].key, key("later"));
+            assert_eq!(watch.next().await.unwrap()[0].key, key("later"));
         },
     );
 }

@@ -1,5 +1,6 @@
 //! Two sites of three nodes in a simulated world: one follows the other, and takes over.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -330,29 +331,36 @@ fn a_time_is_not_looked_up_among_revisions_that_arrived_late() {
     });
 }
 
+/// Waits for a halt, and checks that the keys of the source were the reason, and not its lineage.
+async fn await_halt_by_keys(standby: &Site) {
+    let halted = standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+    assert_matches!(halted.phase, FollowPhase::Halted(reason) if reason.contains("key"));
+}
+
 #[test]
 fn it_keeps_its_copy_if_the_source_has_lost_writes_and_compacted() {
     // The source gives the lost revisions to a new key, to an old one, or to one that it deletes again.
     for (has_old_key, deletes) in [(false, false), (true, false), (false, true)] {
         on_two_sites(async move |source, standby| {
-            source.found_without_lineage().await;
             if has_old_key {
                 source.put("heartbeat", "").await;
             }
             source.crash();
             let images = source.cluster.copy();
-            source.restart_holding(Some(7)).await;
+            source.restart().await;
             for name in ["order/1", "order/2"] {
                 source.put(name, "paid").await;
             }
             standby.follow(&source).await;
             let (revision, copy) = standby.state().await;
             standby.set_cut(&source, true);
+            let lost = source.tip().await;
             source.crash();
 
             let client = source.cluster.connect(9_100, Security::insecure()).0;
             let source = Site { cluster: images, client, ..source };
-            source.restart_holding(Some(7)).await;
+            source.restart().await;
+            source.outlive(lost).await;
             for _ in 0..5 {
                 source.put("heartbeat", "").await;
             }
@@ -361,7 +369,7 @@ fn it_keeps_its_copy_if_the_source_has_lost_writes_and_compacted() {
             }
             source.compact().await;
             standby.set_cut(&source, false);
-            standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+            await_halt_by_keys(&standby).await;
             assert_eq!(standby.client.read(read_at(revision)).await.unwrap().items, copy);
 
             standby.start(&source, true).await.unwrap();
@@ -418,12 +426,11 @@ fn the_old_site_of_a_forced_switch_is_fenced_once_when_it_returns() {
 }
 
 #[test]
-fn a_source_without_a_lineage_that_is_replaced_during_a_new_copy_does_not_get_it_installed() {
+fn a_source_that_is_replaced_during_a_new_copy_does_not_get_it_installed_if_no_lineage_shows_that() {
     on_two_sites(async |source, standby| {
-        source.found_without_lineage().await;
         source.crash();
         let images = source.cluster.copy();
-        source.restart_holding(Some(7)).await;
+        source.restart().await;
         source.put("order", "paid").await;
         standby.follow(&source).await;
         let (revision, copy) = standby.state().await;
@@ -436,17 +443,19 @@ fn a_source_without_a_lineage_that_is_replaced_during_a_new_copy_does_not_get_it
             site.compact().await;
         };
         standby.set_cut(&source, true);
+        let copied = source.tip().await;
         source.crash();
         let other = Site {
             client: source.cluster.connect(9_100, Security::insecure()).0,
             cluster: images,
             nodes: ALL,
         };
-        other.restart_holding(Some(7)).await;
+        other.restart().await;
+        other.outlive(copied).await;
         other.put("other", "").await;
         fill(&other).await;
         other.crash();
-        source.restart_holding(Some(7)).await;
+        source.restart().await;
         fill(&source).await;
 
         standby.set_cut(&source, false);
@@ -455,8 +464,8 @@ fn a_source_without_a_lineage_that_is_replaced_during_a_new_copy_does_not_get_it
             standby.cluster.clock.sleep(Duration::from_millis(1)).await;
         }
         source.crash();
-        other.restart_holding(Some(7)).await;
-        standby.until("a halt", |it| matches!(it.phase, FollowPhase::Halted(_))).await;
+        other.restart().await;
+        await_halt_by_keys(&standby).await;
         assert_eq!(standby.client.read(read_at(revision)).await.unwrap().items, copy);
     });
 }

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Attach, ChangesRequest, Consistency, Item, KeyRange, LeasesRequest, Operation, Transaction,
+    Attach, ChangesRequest, Consistency, Item, KeyRange, KvStoreClient, LeasesRequest, Operation, Transaction,
 };
 use kv_client::{Client, CommitOutcome};
 use rpc_core::runtime::Instant;
 
-use crate::support::cluster::{ALL, Cluster, key, on_cluster};
+use crate::support::cluster::{ALL, CALL, Cluster, address, key, on_cluster};
 use crate::support::state::{at, commit, put, read, ready};
 
 #[test]
@@ -59,7 +59,6 @@ async fn until_gone(cluster: &Cluster, client: &Client, prefix: &str) -> Instant
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests single requests for changes")]
 fn previous_values_do_not_exceed_an_answer() {
     on_cluster(38, 3, async |cluster: Cluster| {
         let client = ready(&cluster).await;
@@ -68,12 +67,13 @@ fn previous_values_do_not_exceed_an_answer() {
         for number in 0..6 {
             last = put(&client, &format!("k{number}"), &large).await;
         }
+        let leader = KvStoreClient::new(cluster.client.remote(address(cluster.leader(&ALL).await)));
         let one_by_one = async |from: u64, revisions: u64| {
             let (mut after, mut changes) = (at(from).unwrap(), Vec::new());
             while after.revision < from + revisions {
                 let (keys, wait_ms) = (KeyRange::default(), 0);
                 let request = ChangesRequest { keys, after, wait_ms, previous: true };
-                let reply = client.next_changes(request).await.unwrap();
+                let reply = leader.changes(request).timeout(CALL).await.unwrap();
                 let size = |item: &Option<Item>| {
                     item.as_ref().and_then(|item| item.value.as_ref()).map_or(0, Bytes::len)
                 };

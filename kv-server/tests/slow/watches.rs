@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use kv_client::api::KeyRange;
+use kv_client::api::{At, KeyRange};
 use rpc_core::sim::sweep;
 
 use crate::support::cluster::{ALL, Cluster, on_cluster, on_idle_cluster, put};
 use crate::support::watches::client;
 
 #[test]
-#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_costs_little_while_other_keys_change() {
     on_idle_cluster(31, 3, async |cluster: Cluster| {
         let (leader, session) = cluster.session_of_leader().await;
@@ -24,7 +23,8 @@ fn a_watch_costs_little_while_other_keys_change() {
             let is_its_own = line.contains(" sent ") && line.contains("127.0.0.1:9001");
             counted.fetch_add(u64::from(is_its_own), Ordering::Relaxed);
         });
-        let mut watch = watcher.watch(KeyRange::of_prefix("own"), begin);
+        let mut watch =
+            watcher.follow(KeyRange::of_prefix("own"), At { cluster: None, revision: begin }, false);
         let writes = async {
             for sequence in 2..302 {
                 session.write(leader, sequence, put("other", "2")).await;
@@ -40,14 +40,14 @@ fn a_watch_costs_little_while_other_keys_change() {
 }
 
 #[test]
-#[expect(deprecated, reason = "it tests the released watch")]
 fn a_watch_misses_and_repeats_nothing_while_leaders_crash() {
     for seed in sweep::cases(32..36) {
         on_cluster(seed, 3, async |cluster: Cluster| {
             let mut leader = cluster.leader(&ALL).await;
             let (writer, watcher) = (client(&cluster, 9_001), client(&cluster, 9_002));
             let begin = writer.put("begin", "").await.committed().unwrap().revision;
-            let mut watch = watcher.watch(KeyRange::of_prefix("w/"), begin);
+            let mut watch =
+                watcher.follow(KeyRange::of_prefix("w/"), At { cluster: None, revision: begin }, false);
             let writes = async {
                 let mut written = Vec::new();
                 for _ in 0..3 {

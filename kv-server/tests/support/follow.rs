@@ -2,10 +2,12 @@
 
 use kv_client::api::{
     At, Attach, Consistency, FollowOrder, FollowPhase, FollowStatus, Following, Item, KeyRange, KvError,
-    KvFollowClient, LeasesRequest, Operation, ReadRequest, SourceConfig, SourceKind, Transaction, Wanted,
+    KvFollowClient, LeasesRequest, MemberChange, Operation, ReadRequest, SourceConfig, SourceKind,
+    Transaction, Wanted,
 };
 use kv_client::{Client, Outcome, Reason, Refusal};
 use raft_node::machine::HistoryLimits;
+use raft_types::{Descent, Tip};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::rpc::CallError;
 
@@ -125,24 +127,30 @@ impl Site {
     }
 
     pub(crate) async fn restart(&self) {
-        self.restart_holding(None).await;
-    }
-
-    pub(crate) async fn restart_holding(&self, level_max: Option<u8>) {
         for node in self.nodes {
-            self.cluster.start_holding(node, level_max).await;
+            self.cluster.start(node).await;
         }
     }
 
-    /// Makes it a new cluster of format level 7, which has no lineage, as etcd has none.
-    pub(crate) async fn found_without_lineage(&self) {
-        self.crash();
-        for node in self.nodes {
-            self.cluster.wipe(node);
+    /// Returns the last command in the leader's log.
+    pub(crate) async fn tip(&self) -> Tip {
+        self.cluster.server(self.cluster.leader(&self.nodes).await).node().lineage().tip().unwrap()
+    }
+
+    /// Changes the leader until the lineage cannot tell whether it has passed through `tip`. A follower then has to judge
+    /// this source by its keys, as it does with etcd.
+    pub(crate) async fn outlive(&self, tip: Tip) {
+        let has_forgotten =
+            |node: &u64| self.cluster.server(*node).node().lineage().descent_of(tip) == Descent::Unknown;
+        for node in self.nodes.into_iter().cycle() {
+            if self.nodes.iter().all(has_forgotten) {
+                return;
+            }
+            let lead = async || self.client.member_change(MemberChange::Lead { id: Some(node) }).await.ok();
+            self.cluster.eventually("another leader", lead).await;
+            // Only a leader with a command adds a branch. This one takes no revision.
+            self.cluster.session(node).await;
         }
-        self.restart_holding(Some(7)).await;
-        let is_founded = async || (self.cluster.server(self.nodes[0]).node().level() == 7).then_some(());
-        self.cluster.eventually("format level 7", is_founded).await;
     }
 
     /// Makes the history drop all that there is so far.

@@ -7,7 +7,7 @@
 //! Parts count from 0, and the last one has `.end` after its number. A piece without it is unfinished. Segments have
 //! a folder for each hour, so that a new leader finds the last one without listing all. The hour never goes back.
 //!
-//! Since format level 8, a name ends with the [`Tip`] of the log. Earlier programs take that for a part of the nonce.
+//! Since format level 8, a name ends with the [`Tip`] of the log.
 
 use std::fmt;
 

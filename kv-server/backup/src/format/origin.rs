@@ -3,7 +3,6 @@
 //! ```text
 //! | 9 | length u32, big-endian | CBOR | records |
 //! ```
-//! Earlier programs take the 9 for a record that needs a newer version.
 
 use std::fmt;
 

@@ -13,7 +13,6 @@ use rpc_core::runtime::Runtime;
 
 use super::changes::{contradicts, position_of};
 use crate::machine::KvMachine;
-use crate::machine::levels::LEVEL_LINEAGE;
 
 /// Node with its target. Cheap to clone.
 #[derive(Clone)]
@@ -137,13 +136,12 @@ impl Inspector {
     }
 
     /// Returns the origin of a piece that ends at a position which this node has applied.
-    pub(super) fn origin(&self, end: Position) -> Option<Origin> {
+    pub(super) fn origin(&self, end: Position) -> Origin {
         let beginning = self.node.ancestry().map(|ancestry| match ancestry.source {
             Some(source) => Beginning::Restored { cluster: source.cluster, revision: source.revision },
             None => Beginning::Founded,
         });
-        (self.node.level() >= LEVEL_LINEAGE)
-            .then(|| Origin { lineage: self.node.lineage().until(end.index), beginning })
+        Origin { lineage: self.node.lineage().until(end.index), beginning }
     }
 
     /// Waits until this node has applied all that is committed now.

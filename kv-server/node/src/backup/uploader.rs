@@ -7,8 +7,6 @@ mod segments;
 mod snapshots;
 mod stream;
 
-use std::io;
-
 use futures_util::future::join;
 use kv_backup::{Artifact, Catalogue, Error, Keep};
 use rpc_core::rpc::retry::Backoff;
@@ -21,7 +19,6 @@ use super::changes::Cursor;
 use super::inspector::{Inspector, LIST_PAUSE_MIN, OwnSeries, QUIET_INTERVAL, Scrutiny, pause_after};
 use super::progress::{Progress, Work};
 use super::schedule::Schedule;
-use crate::machine::levels::LEVEL_BULK;
 
 pub(super) struct Uploader<'a> {
     pub(super) inspector: &'a Inspector,
@@ -71,10 +68,6 @@ impl Uploader<'_> {
     async fn resume(&self, accepts_gap: bool) -> Result<(Catalogue, Cursor), Error> {
         let Inspector { node, archive, .. } = self.inspector;
         self.inspector.catch_up().await?;
-        if node.level() < LEVEL_BULK {
-            let reason = format!("backups need format level {LEVEL_BULK}: update all members");
-            return Err(io::Error::other(reason).into());
-        }
         let scrutiny = if accepts_gap { Scrutiny::ReadableContents } else { Scrutiny::Contents };
         let OwnSeries { mut catalogue, is_after_fork } = self.inspector.own_series(scrutiny).await?;
         stream::exclude_other_keys(archive, &mut catalogue);

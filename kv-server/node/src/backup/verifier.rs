@@ -16,7 +16,6 @@ use rpc_core::runtime::Instant;
 use super::changes::EMPTY_REVISION;
 use super::inspector::{Inspector, LIST_PAUSE_MIN, OwnSeries, QUIET_INTERVAL, Scrutiny, pause_after};
 use super::progress::Progress;
-use crate::machine::levels::LEVEL_BULK;
 
 pub(super) struct Verifier<'a> {
     inspector: &'a Inspector,
@@ -245,9 +244,7 @@ fn earlier_series(uploads: &BackupStatus, newest: Series) -> Option<Series> {
 fn is_verifier(inspector: &Inspector) -> bool {
     let status = inspector.node.status();
     let is_alone = status.members.len() == 1;
-    inspector.node.level() >= LEVEL_BULK
-        && inspector.node.has_data()
-        && (status.role != Role::Leader || is_alone)
+    inspector.node.has_data() && (status.role != Role::Leader || is_alone)
 }
 
 /// Time by which an upload may be late, as after an election.

@@ -65,7 +65,7 @@ impl DataFolder {
             return Ok(SetAside { name: None, keeps_etcd });
         }
         if !keeps_etcd {
-            // The data that it guards is given up, and version 0.1.2 restores into no folder that has this file.
+            // The data that it guards is given up.
             self.set_fence(false)?;
         }
         Ok(SetAside { name: Some(aside::set_aside(volume, By::Operator)?), keeps_etcd })

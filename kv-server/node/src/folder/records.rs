@@ -44,7 +44,7 @@ pub struct EtcdMembership {
     pub other_urls: Vec<Vec<String>>,
 }
 
-/// A [`Record`] in its file. Earlier releases accept a further field, but no further line.
+/// A [`Record`] in its file, with the checksum as a field. Files from before format level 10 lack it.
 #[derive(Serialize, Deserialize)]
 struct SealedRecord {
     #[serde(flatten)]
@@ -135,7 +135,7 @@ impl Forcing {
                 FORCE_RECORD,
                 &seal::close(&format!("begun {}\n", former.as_deref().unwrap_or_default())),
             ),
-            // Earlier releases need exactly this text, and any damage to it shows without a checksum.
+            // Any damage to this text shows without a checksum.
             Self::Spent => volume.write(FORCE_RECORD, "done\n"),
         }
     }

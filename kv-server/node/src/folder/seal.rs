@@ -1,4 +1,4 @@
-//! Checksums of the marker files. Releases before format level 10 wrote none, and ignore the line that has it.
+//! Checksums of the marker files. Releases before format level 10 wrote none.
 
 const LABEL: &str = "crc32c ";
 

@@ -98,9 +98,6 @@ impl ClusterSource {
         match call.timeout(timeout).once().await {
             Ok(answer) => Ok(answer),
             Err(CallError::Method(error)) => Err(error),
-            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-                Err(SourceError::Refused("it runs an earlier version, which cannot be followed".to_owned()))
-            }
             Err(CallError::Rpc(error)) => {
                 self.addresses.unanswered(endpoint, address);
                 Err(SourceError::Unavailable(match error.code {

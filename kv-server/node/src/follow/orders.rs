@@ -14,7 +14,6 @@ use super::members::MemberQuestion;
 use super::runner::start_if_due;
 use super::standby::Follow;
 use crate::machine::follow::{Command, Objection, Order, Outcome};
-use crate::machine::levels::LEVEL_LINEAGE;
 use crate::replica::proposal;
 
 /// Commits an order, and returns the state after it.
@@ -99,8 +98,7 @@ async fn prepare(follow: &Follow, status: &FollowStatus, order: &FollowOrder) ->
                 known = known.max(following.source_revision);
             }
             let skipped = known - status.revision + revisions_to_skip(known, follow.runtime.wall_ms());
-            let can_fence = following.is_some_and(|it| it.kind == SourceKind::Cluster)
-                && follow.node.level() >= LEVEL_LINEAGE;
+            let can_fence = following.is_some_and(|it| it.kind == SourceKind::Cluster);
             match follow.node.cluster().filter(|_| can_fence) {
                 Some(successor) => Order::ForceAndFence { skipped, successor },
                 None => Order::Force(skipped),
@@ -123,8 +121,7 @@ async fn prepare_start(follow: &Follow, config: &SourceConfig, replace: bool) ->
     }
     let members = source.members().await.map_err(denied)?;
     let mut config = Box::new(config.clone());
-    let can_seal = follow.node.level() >= LEVEL_LINEAGE;
-    let secrets = if can_seal { follow.vault.seal(&follow.runtime, &mut config) } else { None };
+    let secrets = follow.vault.seal(&follow.runtime, &mut config);
     Ok(Order::Start {
         config,
         source: head.cluster,

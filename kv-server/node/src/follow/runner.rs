@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::{join, join4, try_join};
 use kv_client_protocol::api::{FollowPhase, SourceKind, Standby};
-use kv_port::source::{Depth, Presence, SourceError};
+use kv_port::source::{Depth, Head, Presence, SourceError};
 use raft_node::outcome::Consistency;
 use raft_node::status::Role;
 
-use super::leader::continuity::require_continuity;
 use super::leader::copy::copy;
 use super::leader::old_site;
 use super::leader::stream::stream;
@@ -21,10 +20,14 @@ use super::leader::upkeep::copy_access;
 use super::leader::work::{Stop, Work};
 use super::standby::Follow;
 use crate::machine::follow::{self, Fence, Step};
-use crate::machine::levels::LEVEL_LINEAGE;
+use crate::replica::readiness;
 
 /// Starts the task if the cluster follows a source or has one to fence, and there is none. It ends with that duty.
 pub(crate) fn start_if_due(follow: &Arc<Follow>) {
+    if !readiness::has_serving_level(&follow.node) {
+        return;
+    }
+
     follow.discard_key();
     let is_following = follows(follow);
     if !is_following && follow.old_site().is_none() || follow.is_running.swap(true, Ordering::Relaxed) {
@@ -240,7 +243,7 @@ async fn run(work: &mut Work<'_>) -> Result<Infallible, Stop> {
     work.epoch += 1;
     // A tip vouches for the present keys, so it is only noted here if none of them is kept.
     let follower = work.follower()?;
-    if let Some(tip) = work.tip_of(&head.lineage).filter(|_| !follower.has_copy || follower.is_given_up) {
+    if let Some(tip) = head.lineage.tip().filter(|_| !follower.has_copy || follower.is_given_up) {
         work.step(Step::SourceTip(tip)).await?;
     }
     catch_up(work.follow).await?;
@@ -263,8 +266,9 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
     };
     let step = match stop {
         _ if matches!(phase, Some(FollowPhase::Halted(_))) => return stop,
-        Stop::CopyAgain(reason) => match revision_to_copy(work).await {
-            Ok(revision) => {
+        // The last step of this copy checks that the source continues the present one.
+        Stop::CopyAgain(reason) => match work.head().await {
+            Ok(Head { revision, .. }) => {
                 tracing::warn!(revision, reason, "the source is copied again");
                 Step::BeginCopy { revision }
             }
@@ -288,17 +292,6 @@ async fn react(work: &Work<'_>, stop: Stop) -> Stop {
         tracing::error!(%reason, "following has halted; `kv-client follow status` says what to do");
     }
     work.step(step).await.err().unwrap_or(Stop::Replanned)
-}
-
-/// Returns the revision of a new copy that nobody has ordered.
-async fn revision_to_copy(work: &Work<'_>) -> Result<u64, Stop> {
-    let revision = work.head().await?.revision;
-    let follower = work.follower()?;
-    // Below this level, the state does not say later whether the copy was ordered. Since then, its last step checks.
-    if work.follow.node.level() < LEVEL_LINEAGE && follower.has_copy && !follower.needs_copy {
-        require_continuity(work, revision).await?;
-    }
-    Ok(revision)
 }
 
 /// Returns whether the source has compacted exactly at the next revision. Older versions of etcd then leave the deletes of

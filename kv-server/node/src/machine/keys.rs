@@ -10,7 +10,7 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raft_node::host::{Amount, RowChange};
+use raft_node::host::Amount;
 use raft_node::machine::{RowSet, RowsRead, Version, VersionedRows, VersionsRead};
 
 use super::{CLASS_FIRST_PLAIN, CLASS_KEY, KEY_SIZE_MAX, Row, lease, row_key, rows_of};
@@ -54,19 +54,6 @@ impl Found {
         let version = Version { revision, created, number, tag: 0, size: value.len() as u32 };
         Self { key, version, plain: Some(value) }
     }
-}
-
-/// Returns the key of a changed plain row and its new state, which is `None` after a removal. Returns `None`
-/// if the row does not belong to a key.
-///
-/// # Errors
-/// Fails if the row is damaged.
-pub(crate) fn changed(change: &RowChange) -> io::Result<Option<(Bytes, Option<Found>)>> {
-    if change.key.first() != Some(&CLASS_KEY) {
-        return Ok(None);
-    }
-    let (key, row) = (change.key.slice(1..), change.value.as_ref().map(Row::decode).transpose()?);
-    Ok(Some((key.clone(), row.map(|row| Found::of_row(key, row)))))
 }
 
 /// Returns a key as it was at `revision`.

@@ -3,9 +3,6 @@
 
 use kv_client_protocol::api::Increments;
 
-/// Format level since which the cluster has history, transactions and leases.
-pub(crate) const LEVEL_VERSIONS: u8 = 1;
-
 /// Format level since which transactions may have terms.
 pub(crate) const LEVEL_TERMS: u8 = 2;
 
@@ -30,8 +27,6 @@ pub(crate) const LEVEL_TXN: u8 = 7;
 pub(crate) const LEVEL_FOLLOW: u8 = 7;
 /// Format level since which the log decides whether a compaction fails.
 pub(crate) const LEVEL_DECIDED: u8 = 7;
-/// Format level from which on the roster is in the log.
-pub(crate) const LEVEL_ROSTER: u8 = 7;
 
 /// Format level since which the log has a lineage, which backups and followers compare.
 pub(crate) const LEVEL_LINEAGE: u8 = 8;

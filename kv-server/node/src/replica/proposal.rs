@@ -32,8 +32,8 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    Caller, Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby,
-    Txn, Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
+    Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby, Txn,
+    Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
 use kv_port::Error;
 use kv_port::alarm::Alarm;
@@ -47,7 +47,6 @@ use serde::Serialize;
 
 use super::refusal;
 use crate::machine::digest::Digest;
-use crate::machine::levels::{LEVEL_DIGESTS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, keys};
 
@@ -83,14 +82,8 @@ impl Attempt {
     }
 
     /// Returns the bytes before the command.
-    fn head(&self, sender: &Login, node: &Node<KvMachine>) -> Vec<u8> {
-        let sender = machine::sender::head(&known(sender, node));
-        // The id of the session may show the level before this node has applied it.
-        if self.is_session_stamped() || node.level() >= LEVEL_DIGESTS {
-            self.digest.before(&sender)
-        } else {
-            sender
-        }
+    fn head(&self, sender: &Login) -> Vec<u8> {
+        self.digest.before(&machine::sender::head(sender))
     }
 
     /// Returns the record of the settled write, unless it is that of a different write with the same name.
@@ -127,11 +120,9 @@ pub(crate) async fn write(
 ) -> Result<WriteReply, Error> {
     let WriteId { session, sequence, floor, .. } = id;
     let attempt = Attempt::new(id, &op)?;
-    let head = &attempt.head(sender, node);
+    let head = &attempt.head(sender);
     let outcome = match op {
-        WriteOp::Cas { key, expect: Expect::Value(expected), value }
-            if !fits(node, &key, &expected, &value) =>
-        {
+        WriteOp::Cas { key, expect: Expect::Value(expected), value } if !fits(&key, &expected, &value) => {
             let make = |rows: &dyn VersionsRead| shortened(rows, key, &expected, value, head);
             node.write_alone((session, sequence, floor), make, deadline).await
         }
@@ -168,28 +159,18 @@ pub(crate) async fn follow(
     }
 }
 
-/// Returns the client that the log names for a command: before format level 5 only the one with the cluster's key.
-/// There are no users then. Before level 7, it names a user without the login.
-pub(crate) fn known(sender: &Login, node: &Node<KvMachine>) -> Login {
-    match node.level() {
-        ..LEVEL_USERS => Caller::Root.into(),
-        LEVEL_USERS..LEVEL_LOGINS => sender.caller.clone().into(),
-        LEVEL_LOGINS.. => sender.clone(),
-    }
-}
-
 /// Returns whether only the leader can propose a write.
-pub(crate) fn needs_leader(node: &Node<KvMachine>, op: &WriteOp) -> bool {
+pub(crate) fn needs_leader(op: &WriteOp) -> bool {
     match op {
-        WriteOp::Cas { key, expect: Expect::Value(expected), value } => !fits(node, key, expected, value),
+        WriteOp::Cas { key, expect: Expect::Value(expected), value } => !fits(key, expected, value),
         _ => false,
     }
 }
 
 /// Returns whether a compare-and-set fits into a log entry with its expected value. Two values of the maximum
 /// size do not.
-fn fits(node: &Node<KvMachine>, key: &Bytes, expected: &Bytes, value: &Bytes) -> bool {
-    let size_max = machine::value_size_max(node.level()) + ENTRY_OVERHEAD_MAX;
+fn fits(key: &Bytes, expected: &Bytes, value: &Bytes) -> bool {
+    let size_max = machine::VALUE_SIZE_MAX + ENTRY_OVERHEAD_MAX;
     key.len() + expected.len() + value.len() + COMMAND_OVERHEAD <= size_max
 }
 
@@ -226,7 +207,7 @@ pub(crate) async fn commit(
     sender: &Login,
     deadline: Instant,
 ) -> Result<Record, KvError> {
-    let command = command.encode_after(&attempt.head(sender, node));
+    let command = command.encode_after(&attempt.head(sender));
     let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
     let WriteId { session, sequence, floor, .. } = attempt.id;
     attempt.own_record(node.write(session, sequence, floor, command, deadline).await, node)

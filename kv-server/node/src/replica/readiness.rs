@@ -33,6 +33,12 @@ pub(crate) async fn wait_for_data(node: &Node<KvMachine>, deadline: Instant) -> 
     check_data(node)
 }
 
+/// Returns whether this node has applied the format level from which it serves. Below it, the node only replays its log and
+/// raises the level, so work that does not pass the admission of a request must wait for this.
+pub(crate) fn has_serving_level(node: &Node<KvMachine>) -> bool {
+    node.level() >= 10
+}
+
 /// Returns the status for clients and operators. Raft lets a leader that is cut off keep its role until it hears of a
 /// later term. Here it is a follower without a leader, as in etcd, because the others may have elected one.
 pub(crate) fn reported_status(node: &Node<KvMachine>) -> Status {

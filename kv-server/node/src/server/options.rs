@@ -1,4 +1,4 @@
-//! Settings of a node beyond its [`ServerConfig`](super::ServerConfig), which is released and so cannot grow.
+//! Settings of a node beyond its [`ServerConfig`](super::ServerConfig).
 
 use std::sync::Arc;
 use std::time::Duration;

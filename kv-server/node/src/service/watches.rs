@@ -3,7 +3,7 @@
 mod history;
 pub(crate) mod subscriptions;
 pub(crate) mod wait_sets;
-pub(crate) mod watch;
+mod watch;
 pub(crate) mod watch_budget;
 
 use std::sync::{Arc, OnceLock};

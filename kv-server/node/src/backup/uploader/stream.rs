@@ -61,7 +61,7 @@ impl<'a> Shared<'a> {
         // This clock may be ahead, and be corrected before the next listing.
         self.raise_hour(kv_backup::hour_of(self.inspector.runtime.wall_ms()));
         let heading = Heading {
-            origin: self.inspector.origin(end),
+            origin: Some(self.inspector.origin(end)),
             hour_min: self.hour_min.load(Ordering::Relaxed),
             ..Heading::new(self.series, kind, end)
         };

@@ -17,9 +17,8 @@ use crate::backup::changes::{ChangeCursor, read_keys};
 use crate::machine::auth::{self, AccessRows};
 use crate::machine::export::key_record;
 use crate::machine::follow::{self, Command, Objection, Outcome, Relations, Step};
-use crate::machine::levels::LEVEL_FOLLOW;
 use crate::machine::{KvMachine, keys, lease, rows_of};
-use crate::replica::{proposal, refusal};
+use crate::replica::{proposal, readiness, refusal};
 
 /// Answers a follower.
 pub(crate) async fn serve(
@@ -32,6 +31,11 @@ pub(crate) async fn serve(
     let no_member = || SourceError::Unavailable("the node is not part of a cluster yet".to_owned());
     let cluster = node.cluster().ok_or_else(no_member)?;
     pair.check(cluster)?;
+    // A follower with the cluster's key has not passed the admission.
+    if !matches!(question, Question::Alive) && !readiness::has_serving_level(node) {
+        return Err(unavailable("the node has not reached the format level from which it serves"));
+    }
+
     let serving = Serving { runtime, node, follower: pair.follower, deadline };
     match question {
         Question::Alive => Ok(Answer::Done),
@@ -89,11 +93,6 @@ impl Serving<'_> {
     async fn head(&self, cluster: u128, follows: bool) -> Result<Answer, SourceError> {
         let (revision, relations) =
             self.read(|rows| Ok((rows.span().newest, Relations::read(rows)?))).await?;
-        if self.node.level() < LEVEL_FOLLOW {
-            let reason =
-                format!("it needs format level {LEVEL_FOLLOW} to be followed: update all its members");
-            return Err(SourceError::Refused(reason));
-        }
         // That one may have taken over, so this revision says nothing about the present.
         if relations.fenced_for.is_some_and(|other| other != self.follower) {
             return Err(SourceError::Refused("it is fenced for another follower".to_owned()));
@@ -112,9 +111,6 @@ impl Serving<'_> {
     }
 
     async fn set_fence(&self, is_raised: bool, epoch: u64) -> Result<Answer, SourceError> {
-        if self.node.level() < LEVEL_FOLLOW {
-            return Err(unavailable("the node is behind"));
-        }
         let command = Command::Fence { follower: self.follower, epoch, is_raised };
         match proposal::follow(self.node, &command, self.deadline).await.map_err(unavailable)? {
             Outcome::Done => Ok(Answer::Done),

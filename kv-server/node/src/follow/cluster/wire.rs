@@ -48,16 +48,8 @@ pub(crate) enum Answer {
     Done,
     Head(Head),
     Number(u64),
-    Keys {
-        records: Bytes,
-        next: Option<Bytes>,
-    },
-    Changes {
-        records: Bytes,
-        next: ChangeCursor,
-        #[serde(default)]
-        lineage: Lineage,
-    },
+    Keys { records: Bytes, next: Option<Bytes> },
+    Changes { records: Bytes, next: ChangeCursor, lineage: Lineage },
     Leases(Vec<SourceLease>),
     Access(Vec<(Bytes, Bytes)>),
     Members(Vec<String>),

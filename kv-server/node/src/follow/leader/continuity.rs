@@ -27,7 +27,7 @@ impl RecordsDigest {
 
 /// Fails unless the source's keys at `revision` can have come from those of the copy, and one of them has. Returns the digest
 /// of the differences that it has judged.
-pub(crate) async fn require_continuity(work: &Work<'_>, revision: u64) -> Result<RecordsDigest, Stop> {
+pub(super) async fn require_continuity(work: &Work<'_>, revision: u64) -> Result<RecordsDigest, Stop> {
     let mut evidence = Evidence::default();
     let mut judged = RecordsDigest::default();
     let mut next = Some(Bytes::new());

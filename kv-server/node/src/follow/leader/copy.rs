@@ -11,7 +11,6 @@ use super::work::{Chunk, Stop, Work, size_of};
 use crate::follow::difference::compare;
 use crate::follow::memory_estimate::memory_shortage;
 use crate::machine::follow::{KeyTotals, NewCopy, Relations, Step};
-use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 
 /// Makes a copy, or resumes an interrupted one, and waits until it is installed.
@@ -121,12 +120,11 @@ impl Copying<'_> {
         let head = work.head().await?;
         let is_proven =
             follower.source_tip.is_some_and(|tip| head.lineage.descent_of(tip) == Descent::Ancestor);
-        let is_unordered =
-            follower.has_copy && !follower.is_given_up && work.follow.node.level() >= LEVEL_LINEAGE;
+        let is_unordered = follower.has_copy && !follower.is_given_up;
         if is_unordered && !is_proven && !plant::SOURCE_TRUSTED.is_planted() {
             self.read_again(rest).await?;
         }
-        match work.tip_of(&head.lineage) {
+        match head.lineage.tip() {
             Some(tip) => work.step(Step::SourceTip(tip)).await,
             None => Ok(()),
         }

@@ -11,7 +11,6 @@ use super::upkeep::{Asked, copy_access, copy_leases, copy_members};
 use super::work::{Stop, Work};
 use crate::follow::inspect::verify_page;
 use crate::machine::follow::{Fence, Step};
-use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 
 /// Works according to the phase, until something fails.
@@ -95,7 +94,7 @@ async fn raise_fence(work: &Work<'_>) -> Result<(), Stop> {
     copy_members(work).await?;
 
     // The log comes first. A later attempt that finds no fence cannot know whether this one has raised it.
-    if follow.node.level() >= LEVEL_LINEAGE && !work.follower()?.has_tried_fence {
+    if !work.follower()?.has_tried_fence {
         work.step(Step::TryFence).await?;
     }
     // For a fence that is up, this tells a cluster of this store the epoch, so that it ignores a late request to lift it.

@@ -12,7 +12,6 @@ use raft_types::{Descent, Lineage, Tip};
 use crate::follow::difference::misfit;
 use crate::follow::standby::Follow;
 use crate::machine::follow::{Command, Follower, Order, Outcome, Step};
-use crate::machine::levels::LEVEL_LINEAGE;
 use crate::plant;
 use crate::replica::proposal;
 
@@ -123,14 +122,9 @@ impl Work<'_> {
         Ok(head)
     }
 
-    /// Returns the last command of a lineage of the source, if the state can hold it.
-    pub(crate) fn tip_of(&self, lineage: &Lineage) -> Option<Tip> {
-        lineage.tip().filter(|_| self.follow.node.level() >= LEVEL_LINEAGE)
-    }
-
-    /// As [`Work::tip_of`], for a lineage that has come with changes. Fails if they belong to another history.
+    /// Returns the last command of a lineage that has come with changes. Fails if they belong to another history.
     pub(crate) async fn tip_of_changes(&self, lineage: &Lineage) -> Result<Option<Tip>, Stop> {
-        let Some(tip) = self.tip_of(lineage) else { return Ok(None) };
+        let Some(tip) = lineage.tip() else { return Ok(None) };
         let descends =
             self.follower()?.source_tip.is_none_or(|known| lineage.descent_of(known) == Descent::Ancestor);
         // Otherwise its node may only be behind.

@@ -11,9 +11,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv_client_protocol::api::{
-    Change, GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply,
-};
+use kv_client_protocol::api::{GetReply, HistoryReply, Item, KvError, RangeReply, ReadReply, VersionsReply};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Semaphore;
@@ -125,12 +123,6 @@ impl AnswerSize for ReadReply {
 impl AnswerSize for VersionsReply {
     fn size(&self) -> usize {
         self.versions.iter().filter_map(|version| version.item.as_ref()).map(size_of_item).sum()
-    }
-}
-
-impl AnswerSize for Change {
-    fn size(&self) -> usize {
-        self.item.iter().chain(&self.previous).map(size_of_item).sum()
     }
 }
 

@@ -8,7 +8,6 @@ use kv_port::alarm::Raised;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::machine::alarms::{self, Change};
-use crate::machine::levels::LEVEL_ALARMS;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::service::Running;
 use crate::service::admit::access;
@@ -37,16 +36,11 @@ impl Running {
 
 /// Commits the change of an alarm. Returns whether it had an effect.
 pub(in crate::service) async fn change(
-    runtime: &Runtime,
     running: &Running,
     raised: Raised,
     is_raised: bool,
     deadline: Instant,
 ) -> Result<bool, Error> {
-    if !is_raised && running.node.level() < LEVEL_ALARMS {
-        return Ok(false);
-    }
-    running.require_level(runtime, LEVEL_ALARMS, deadline).await?;
     let change = if is_raised { Change::Raise } else { Change::Disarm };
     let has_changed = submit(running, change(raised.member, raised.alarm.into()), deadline).await?;
     // The next list at this node should show it. The outcome stands even if this fails.

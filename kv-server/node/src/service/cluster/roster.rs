@@ -9,7 +9,6 @@ use kv_port::Error;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
-use crate::machine::levels::LEVEL_ROSTER;
 use crate::replica::refusal;
 use crate::service::Running;
 
@@ -34,7 +33,6 @@ impl Running {
 
 /// Makes a change of the roster. The inner error is the leader's reason against it.
 pub(in crate::service) async fn change_roster(
-    runtime: &Runtime,
     running: &Running,
     change: RosterChange,
     deadline: Instant,
@@ -44,7 +42,6 @@ pub(in crate::service) async fn change_roster(
     {
         return Ok(Err(RosterError::Invalid { reason }));
     }
-    running.require_level(runtime, LEVEL_ROSTER, deadline).await?;
     let changed = running.node.change_roster(change, deadline).await;
     match changed.map_err(|error| error.with_refusal(|refused| refusal::of(refused, &running.node))) {
         Err(RosterError::Change(ChangeError::Refused(error))) => Err(Error::from(error)),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use kv_client_protocol::api::{
     CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, MemberChange, Resized,
 };
-use raft_node::SIZE_LEVEL;
 use raft_node::outcome::Consistency;
 use raft_node::status::{MemberStatus, Role};
 use rpc_core::runtime::{Instant, Runtime};
@@ -94,10 +93,9 @@ impl<'a> Leader<'a> {
                 return Err(KvError::Denied { reason }.into());
             }
         };
-        // The size is stored first, so that no removed node can return. An older format cannot store it. There, the
-        // cluster can still grow, by the settings of the new nodes.
-        if self.running.node.level() >= SIZE_LEVEL || !surplus.is_empty() {
-            self.store(size).await?;
+        // The size is stored first, so that no removed node can return.
+        if !self.running.node.order_size(size, self.deadline).await {
+            return Err(ChangeError::Unfinished { step: "storing the size".to_owned() });
         }
         let mut removed = Vec::new();
         for member in surplus {
@@ -122,14 +120,6 @@ impl<'a> Leader<'a> {
             }
             runtime.sleep(LOOK_INTERVAL).await;
         }
-    }
-
-    async fn store(&self, size: u64) -> Result<(), ChangeError> {
-        self.running.require_level(self.runtime, SIZE_LEVEL, self.deadline).await.map_err(KvError::from)?;
-        if !self.running.node.order_size(size, self.deadline).await {
-            return Err(ChangeError::Unfinished { step: "storing the size".to_owned() });
-        }
-        Ok(())
     }
 
     /// Waits until this node has applied all that earlier leaders committed, and checks that it still leads.

@@ -6,21 +6,16 @@ use kv_client_protocol::api::{KvError, Terms};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
-use crate::machine::levels::LEVEL_LARGE;
 use crate::machine::{KvMachine, lease};
 
-/// Returns the terms of a transaction whose new lease belongs to one key. Returns `None` while some member
-/// does not know such leases: the lease then lives for its whole time.
-pub(super) fn terms(runtime: &Runtime, node: &Node<KvMachine>) -> Result<Option<Terms>, KvError> {
-    if node.level() < LEVEL_LARGE {
-        return Ok(None);
-    }
+/// Returns the terms of a transaction whose new lease belongs to one key.
+pub(super) fn terms(runtime: &Runtime, node: &Node<KvMachine>) -> Result<Terms, KvError> {
     let ids = lease::BOUND;
     loop {
         let id = ids.start + runtime.random_u64() % (ids.end - ids.start);
         let found = node.look(|rows, _| lease::find(rows, id));
         if found.map_err(|error| KvError::Disk { reason: error.to_string() })?.is_none() {
-            return Ok(Some(Terms { lease: Some(id), ..Terms::default() }));
+            return Ok(Terms { lease: Some(id), ..Terms::default() });
         }
     }
 }

@@ -4,14 +4,12 @@ use kv_client_protocol::api::{KvError, Login};
 use kv_port::Error;
 use kv_port::history::Compaction;
 use raft_node::command::Record;
-use raft_node::machine::VersionsRead;
-use raft_node::outcome::{Consistency, Read};
-use rpc_core::runtime::{Instant, Runtime};
+use raft_node::outcome::Consistency;
+use rpc_core::runtime::Instant;
 
 use super::limits::Space;
-use super::prepare::{ANY_LEVEL, Proposed};
+use super::prepare::Proposed;
 use crate::machine::compaction;
-use crate::machine::levels::LEVEL_LARGE;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Running;
@@ -25,26 +23,6 @@ impl Running {
     }
 }
 
-/// Returns the outcome of a compaction, or `None` if it must be proposed.
-pub(in crate::service) async fn judge(
-    running: &Running,
-    revision: u64,
-    deadline: Instant,
-) -> Result<Option<Compaction>, Error> {
-    let node = &running.node;
-    let last = |rows: &dyn VersionsRead| compaction::last(rows);
-    let read = node.read_versions(Consistency::Linearizable, deadline, last).await;
-    let Read { value: last, revision: present, .. } = read.map_err(|error| refusal::of_read(error, node))?;
-    Ok(if revision > present {
-        Some(Compaction::Future)
-    } else if last.is_some_and(|last| revision <= last) {
-        Some(Compaction::Passed)
-    } else {
-        // Before, a compaction has no effect.
-        (node.level() < LEVEL_LARGE).then_some(Compaction::Done { present })
-    })
-}
-
 /// Commits a compaction as a write of a session.
 pub(in crate::service) async fn compact(
     space: Space<'_>,
@@ -53,7 +31,7 @@ pub(in crate::service) async fn compact(
     sender: &Login,
     deadline: Instant,
 ) -> Result<Compaction, Error> {
-    space.prepare(id, ANY_LEVEL, Proposed::NoKeys, deadline).await?;
+    space.prepare(id, Proposed::NoKeys, deadline).await?;
     let command = TransactionCommand::Compact(revision);
     let attempt = proposal::Attempt::new(id, &command)?;
     let record = proposal::commit(&space.running.node, attempt, command, sender, deadline).await?;
@@ -62,13 +40,11 @@ pub(in crate::service) async fn compact(
 
 /// Commits a compaction without a session, up to the present revision at most.
 pub(in crate::service) async fn submit(
-    runtime: &Runtime,
     running: &Running,
     revision: u64,
     deadline: Instant,
 ) -> Result<(), Error> {
     let node = &running.node;
-    running.require_level(runtime, LEVEL_LARGE, deadline).await?;
     let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
     let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
     let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;

@@ -27,7 +27,6 @@ pub(in crate::service) async fn read_past(
     deadline: Instant,
 ) -> Result<PastReply, KvError> {
     let node = &running.node;
-    running.require_versions(runtime, deadline).await?;
     running.catch_up(deadline).await?;
     let disk = |error: io::Error| KvError::Disk { reason: error.to_string() };
     let span = node.look(|rows, _| rows.span());

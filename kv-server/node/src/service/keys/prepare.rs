@@ -1,5 +1,5 @@
-//! The one step before a client's write is proposed, for all APIs: it checks the cluster, the format level and the limits of
-//! space, and reserves space ([`crate::replica::in_flight`]).
+//! The one step before a client's write is proposed, for all APIs: it checks the cluster and the limits of space, and reserves
+//! space ([`crate::replica::in_flight`]).
 //!
 //! Most writes are far from any limit, and are charged an upper bound without a look at their keys. The others catch up with
 //! the leader, are judged by their exact effects, and wait if the verdict depends on writes that are still in flight.
@@ -19,8 +19,6 @@ use crate::replica::{memory_budget, refusal};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
 
-/// Format level of the writes that every cluster supports.
-pub(super) const ANY_LEVEL: u8 = 0;
 /// Id that no session has.
 const NO_SESSION: u64 = 0;
 
@@ -46,19 +44,15 @@ impl Reservation {
 }
 
 impl Space<'_> {
-    /// Prepares an attempt of a write that needs the format level `level`. After an error, nothing was proposed.
+    /// Prepares an attempt of a write. After an error, nothing was proposed.
     pub(in crate::service) async fn prepare(
         self,
         id: WriteId,
-        level: u8,
         write: Proposed<'_>,
         deadline: Instant,
     ) -> Result<Reservation, Error> {
         let running = self.running;
         running.check_cluster(id.cluster)?;
-        if level != ANY_LEVEL {
-            running.require_level(self.runtime, level, deadline).await?;
-        }
 
         // The log answers a retry with the recorded outcome.
         if let Some(refusal) = self.lack_of_memory(write)
@@ -96,7 +90,7 @@ impl Space<'_> {
 
         let node = &self.running.node;
         let mut reservation = Reservation::default();
-        if self.store_quota.applies(node)
+        if self.store_quota.size_max().is_some()
             && let Some(size) = write.size()
         {
             reservation.others.push(self.store_quota.charge(node, size as u64)?);

@@ -14,7 +14,7 @@ use kv_client_protocol::api::{
 use kv_port::txn::is_one_key;
 use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::Instant;
 
 use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
 use crate::machine::lease::EXPIRY_WRITER;
@@ -87,7 +87,7 @@ pub(crate) async fn range(
     deadline: Instant,
 ) -> Result<RangeReply, KvError> {
     // The next page would begin at the same key, and a caller that continues would never finish. Without
-    // values, it is a valid request: `kv-client watch` uses it to get the revision.
+    // values, it is a valid request: clients use it to get the revision.
     if request.limit == 0 && request.values {
         return Err(no_limit());
     }
@@ -103,7 +103,7 @@ pub(crate) async fn range(
     Ok(RangeReply { entries, next, revision, age: age(of), leader: running.other_leader() })
 }
 
-/// Reads a page of keys. A request for an earlier revision needs a cluster that has a history.
+/// Reads a page of keys.
 pub(crate) async fn read(
     running: Running,
     request: ReadRequest,
@@ -151,13 +151,11 @@ pub(crate) async fn read(
 
 /// Returns the kept versions of a key, with their writers.
 pub(crate) async fn versions(
-    runtime: &Runtime,
     running: &Running,
     request: VersionsRequest,
     deadline: Instant,
 ) -> Result<HistoryReply, KvError> {
     let VersionsRequest { key, before, limit } = request;
-    running.require_versions(runtime, deadline).await?;
     if let Some(At { cluster: Some(cluster), .. }) = before {
         running.check_lineage(cluster)?;
     }
@@ -187,7 +185,7 @@ fn versions_before(rows: &dyn VersionsRead, key: &Bytes, before: u64, limit: usi
         && let Some(found) = keys::find(rows, key, rows.span().newest)?
         && found.version.revision < before
     {
-        // The key is still in the row of an earlier version of the store.
+        // The key is still in a plain row.
         let (item, revision) = (item(rows, &found, true)?, found.version.revision);
         versions.push((KeyVersion { item: Some(item), revision, time_ms: 0 }, None));
     }
@@ -282,12 +280,7 @@ impl Page {
 /// Converts a key to the protocol's type.
 pub(crate) fn item(rows: &dyn VersionsRead, found: &Found, with_value: bool) -> io::Result<Item> {
     let value = if with_value { Some(found.value(rows)?) } else { None };
-    Ok(item_of(found, value))
-}
-
-/// Converts a key with its value to the protocol's type.
-pub(crate) fn item_of(found: &Found, value: Option<Bytes>) -> Item {
-    into_item(Found::versioned(found.key.clone(), found.version), value)
+    Ok(into_item(Found::versioned(found.key.clone(), found.version), value))
 }
 
 fn into_item(Found { key, version, .. }: Found, value: Option<Bytes>) -> Item {

@@ -218,12 +218,9 @@ pub(crate) fn error(rejection: Rejection) -> Error {
 pub(crate) fn sentence(refused: Rejection) -> String {
     match refused {
         Rejection::Limit => "the transaction exceeds a limit of the store".to_owned(),
+        // Only the record of a write from below format level 7 has this outcome.
         Rejection::TooManyKeys => {
-            format!(
-                "{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many, before format level 7 (`kv-client status` \
-                 shows what holds the level)",
-                Denial::TOO_MANY_KEYS
-            )
+            format!("{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many", Denial::TOO_MANY_KEYS)
         }
         Rejection::Twice => "the transaction changes a key twice".to_owned(),
         Rejection::PlainKeys => {

@@ -53,7 +53,7 @@ pub(in crate::service) async fn count(
         |rows: &dyn VersionsRead| keys::has_plain(rows, b"", None).map(|has| (rows.span().newest, has));
     let (revision, has_plain) = running.read(Consistency::Linearizable, deadline, present).await?.value;
     if has_plain {
-        let reason = "some keys still have the format of an earlier version: finish the upgrade first";
+        let reason = "some keys are still being moved to a new format: try again in a moment";
         return Err(KvError::Denied { reason: reason.to_owned() });
     }
 

@@ -10,7 +10,6 @@ use rpc_core::runtime::Instant;
 
 use crate::machine::KvMachine;
 use crate::machine::alarms::{self, Change, Kind};
-use crate::machine::levels::LEVEL_ALARMS;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::in_flight::{Charge, InFlight, Usage};
 use crate::replica::proposal;
@@ -36,11 +35,6 @@ impl Quota {
         self.size_max.get().copied()
     }
 
-    /// Returns whether there is a quota, and the cluster's format has its alarm.
-    pub(crate) fn applies(&self, node: &Node<KvMachine>) -> bool {
-        self.size_max().is_some() && node.level() >= LEVEL_ALARMS
-    }
-
     pub(crate) fn usage(&self, node: &Node<KvMachine>) -> Usage {
         let included = self.in_flight.included();
         Usage { included, used: node.content_size(), max: self.size_max().unwrap_or(u64::MAX) }
@@ -57,7 +51,7 @@ impl Quota {
     /// Returns whether the quota counts. It does once the store has been below it, which this records in the log.
     pub(crate) async fn arm(&self, running: &Running, deadline: Instant) -> Result<bool, KvError> {
         let node = &running.node;
-        if !self.applies(node) {
+        if self.size_max().is_none() {
             return Ok(false);
         }
         if self.has_fitted.load(Ordering::Relaxed) {

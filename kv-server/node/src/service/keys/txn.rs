@@ -22,13 +22,13 @@ use self::answer::{Answering, Outcome};
 pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
 use super::limits::Space;
-use super::prepare::{ANY_LEVEL, Proposed};
+use super::prepare::Proposed;
 use super::{KeysState, results};
 use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
-use crate::machine::levels::{LEVEL_HUGE, LEVEL_TXN};
+use crate::machine::levels::LEVEL_TXN;
 use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
 use crate::machine::walk::Effort;
-use crate::machine::{VALUE_SIZE_MAX, keys, sender};
+use crate::machine::{keys, sender};
 use crate::plant;
 use crate::replica::proposal;
 use crate::service::admit::admission::Load;
@@ -104,9 +104,8 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
         let work = async {
-            let level = if txn.size() > VALUE_SIZE_MAX { LEVEL_HUGE } else { ANY_LEVEL };
             let space = self.space(running);
-            let reservation = space.prepare(id, level, Proposed::Etcd(txn), deadline).await?;
+            let reservation = space.prepare(id, Proposed::Etcd(txn), deadline).await?;
             let record = self.keys.propose_txn(&space, id, txn, &login, deadline).await;
             reservation.complete(&record);
             settled(running, &record?, txn, reading, reader, deadline).await

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use kv_client_protocol::api::{
-    CloseRequest, Expect, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved,
-    TXN_SIZE_MAX, Terms, Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
+    CloseRequest, KvClient, KvError, Login, OpenRequest, Opened, ResolveRequest, Resolved, Terms,
+    Transaction, Unknowable, WriteAnswer, WriteOp, WriteRequest,
 };
 use kv_port::{Commit, Error};
 use raft_node::outcome::OpenOutcome;
@@ -17,12 +16,9 @@ use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::limits::Space;
-use super::prepare::{ANY_LEVEL, Proposed};
+use super::prepare::Proposed;
 use super::results::Settled;
 use super::{KeysState, bound_leases, owners, results};
-use crate::machine::SMALL_VALUE_SIZE_MAX;
-use crate::machine::levels::LEVEL_VERSIONS;
-use crate::machine::levels::{self, LEVEL_HUGE, LEVEL_LARGE, LEVEL_TERMS};
 use crate::machine::native_txn::{Rejection, TransactionCommand, uses_plain};
 use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
@@ -166,10 +162,9 @@ async fn write(
     deadline: Instant,
 ) -> Result<WriteAnswer, Error> {
     let running = space.running;
-    let level = if is_large(&op) { LEVEL_LARGE } else { ANY_LEVEL };
-    let reservation = space.prepare(id, level, Proposed::Keys(&op), deadline).await?;
+    let reservation = space.prepare(id, Proposed::Keys(&op), deadline).await?;
 
-    let answer = if proposal::needs_leader(&running.node, &op)
+    let answer = if proposal::needs_leader(&op)
         && let Some(leader) = running.node.leader_address()
     {
         let WriteId { cluster, session, sequence, floor } = id;
@@ -182,19 +177,6 @@ async fn write(
     };
     reservation.complete(&answer);
     answer
-}
-
-/// Returns whether a write exceeds the limits before format level 4.
-fn is_large(op: &WriteOp) -> bool {
-    let is_large = |value: &Bytes| value.len() > SMALL_VALUE_SIZE_MAX;
-    match op {
-        WriteOp::Put { value, .. } => is_large(value),
-        WriteOp::Delete { .. } => false,
-        WriteOp::Cas { expect, value, .. } => {
-            is_large(value) || matches!(expect, Expect::Value(expected) if is_large(expected))
-        }
-        WriteOp::Txn(txn) => txn.size() > SMALL_VALUE_SIZE_MAX,
-    }
 }
 
 /// Sends a write to the leader as its client does.
@@ -232,20 +214,14 @@ pub(in crate::service) async fn commit(
 ) -> Result<Settled, Error> {
     let Space { running, runtime, .. } = space;
     let Commit { transaction, terms, is_bound, increments } = commit;
-    let level = match terms {
-        _ if !increments.is_empty() => levels::of_increments(&increments),
-        // Only a compare-and-set can be this large.
-        _ if transaction.size() > TXN_SIZE_MAX => LEVEL_HUGE,
-        _ if transaction.size() > SMALL_VALUE_SIZE_MAX => LEVEL_LARGE,
-        Some(_) => LEVEL_TERMS,
-        None => LEVEL_VERSIONS,
-    };
     let spelled = increments.spelled_out(&transaction);
-    let reservation = space.prepare(id, level, Proposed::Native(&spelled), deadline).await?;
+    let reservation = space.prepare(id, Proposed::Native(&spelled), deadline).await?;
 
     let attempt = proposal::Attempt::new(id, &(&transaction, &terms, is_bound, &increments))?;
     let terms = match terms {
-        None if is_bound && transaction.grant_ms.is_some() => bound_leases::terms(runtime, &running.node)?,
+        None if is_bound && transaction.grant_ms.is_some() => {
+            Some(bound_leases::terms(runtime, &running.node)?)
+        }
         terms => terms,
     };
     wait_until_moved(runtime, running, &transaction, terms.as_ref(), deadline).await?;
@@ -263,8 +239,7 @@ pub(in crate::service) async fn commit(
     Ok(results::settled(running, settled?, &transaction, &increments, compacted, deadline).await?)
 }
 
-/// Waits until the ranges that a transaction removes or compares have no keys in plain rows, which is a
-/// matter of time once all members are updated.
+/// Waits until the ranges that a transaction removes or compares have no keys in plain rows. Ticks move them.
 async fn wait_until_moved(
     runtime: &Runtime,
     running: &Running,

@@ -7,18 +7,16 @@ use bytes::Bytes;
 use kv_client_protocol::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Read;
-use rpc_core::runtime::{Instant, Runtime};
+use rpc_core::runtime::Instant;
 
 use crate::machine::{CHANGED_KEYS_MAX, follow, lease};
 use crate::service::Running;
 
 pub(crate) async fn list(
-    runtime: &Runtime,
     running: &Running,
     request: LeasesRequest,
     deadline: Instant,
 ) -> Result<LeasesReply, KvError> {
-    running.require_versions(runtime, deadline).await?;
     let LeasesRequest { from, limit, keys, consistency } = request;
     let limit = limit.clamp(1, PAGE_KEYS_MAX) as usize;
     let page = |rows: &dyn VersionsRead| {

@@ -43,7 +43,7 @@ impl LeasesState {
                 .look(|rows, _| times_to_live(rows, leases, &vec![true; leases.len()]))
                 .map_err(Error::disk);
         }
-        let answer = self.renewals.add(runtime, node, proposal::known(login, node), leases);
+        let answer = self.renewals.add(runtime, node, login.clone(), leases);
         // An id that clients choose may have been granted again with another time to live, which a follower may not
         // know yet. It catches up while the entry is committed. That is not worth it for the ids that the store gives.
         if running.other_leader().is_some() && leases.iter().any(|id| !lease::GIVEN.contains(id)) {

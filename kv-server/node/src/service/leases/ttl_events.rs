@@ -10,7 +10,6 @@ use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use crate::machine::lease::EXPIRY_WRITER;
-use crate::machine::levels::LEVEL_EXPIRY_WRITER;
 use crate::machine::{compaction, follow, row_key};
 use crate::service::Running;
 use crate::service::admit::access::may_read_range;
@@ -28,12 +27,11 @@ pub(crate) async fn find(
     let revision = changes.iter().map(|change| change.revision).max().unwrap_or_default();
     reach(&running, At { cluster, revision }, deadline).await?;
 
-    let level = running.node.level();
     let read = |rows: &dyn VersionsRead| {
         let mut events = Vec::with_capacity(changes.len());
         for change in &changes {
             let may_read = may_read_range(rows, &login, KeyRange::of_key(change.key.clone()));
-            events.push(if may_read { event(rows, level, change)? } else { TtlEvent::Unknown });
+            events.push(if may_read { event(rows, change)? } else { TtlEvent::Unknown });
         }
         Ok(events)
     };
@@ -42,7 +40,7 @@ pub(crate) async fn find(
     Ok(TtlEventsReply { events })
 }
 
-fn event(rows: &dyn VersionsRead, level: u8, change: &ChangeId) -> io::Result<TtlEvent> {
+fn event(rows: &dyn VersionsRead, change: &ChangeId) -> io::Result<TtlEvent> {
     if compaction::next_readable(rows, change.revision)? != change.revision {
         return Ok(TtlEvent::Unknown);
     }
@@ -65,7 +63,7 @@ fn event(rows: &dyn VersionsRead, level: u8, change: &ChangeId) -> io::Result<Tt
     }
 
     // A standby receives the expiries of its source as deletes.
-    if level < LEVEL_EXPIRY_WRITER || follow::standby(rows).is_some() {
+    if follow::standby(rows).is_some() {
         return Ok(TtlEvent::Unknown);
     }
     let has_expired = rows.version_written(&row, &version)?.writer == EXPIRY_WRITER;

@@ -18,7 +18,6 @@ use crate::audit::AdminAction;
 use crate::follow;
 use crate::follow::cluster::{self, Answer, Followed, Question};
 use crate::follow::members::{MemberQuestion, StandbyMember};
-use crate::machine::levels::LEVEL_FOLLOW;
 use crate::replica::{refusal, whole};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
@@ -41,10 +40,7 @@ impl KvFollow for Service {
         let replaces = matches!(order, FollowOrder::Start { replace: true, .. });
         let admitted = self.admit(&ctx, Operation::Follow { replaces }).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            running.require_level(&self.runtime, LEVEL_FOLLOW, deadline).await?;
-            Ok::<_, Error>(follow::order(&running.follow, order, deadline).await?)
-        };
+        let work = follow::order(&running.follow, order, deadline);
         admitted.serve_as(work, requests::ordered).await
     }
 
@@ -186,7 +182,7 @@ impl Service {
     ) -> Result<bool, Error> {
         let admitted = self.admit(origin, Operation::Alarm).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = alarms::change(&self.runtime, running, raised, is_raised, deadline);
+        let work = alarms::change(running, raised, is_raised, deadline);
         admitted.serve(work).await
     }
 
@@ -267,7 +263,7 @@ impl Service {
         let admitted =
             self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = roster::change_roster(&self.runtime, running, change, deadline);
+        let work = roster::change_roster(running, change, deadline);
         admitted.serve_as(work, requests::roster_changed).await
     }
 }

@@ -8,7 +8,6 @@ use kv_port::history::{Compaction, KeysHash};
 use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 
-use crate::machine::levels::LEVEL_DECIDED;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin};
 use crate::service::keys::{compaction, hash, past, sessions, space};
@@ -53,14 +52,10 @@ impl Service {
     /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
     pub(crate) async fn judge_compaction(
         &self,
-        origin: Origin<'_>,
-        revision: u64,
+        _origin: Origin<'_>,
+        _revision: u64,
     ) -> Result<Option<Compaction>, Error> {
-        if self.running().is_some_and(|running| running.node.level() >= LEVEL_DECIDED) {
-            return Ok(None);
-        }
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        compaction::judge(admitted.running, revision, admitted.deadline).await
+        Ok(None)
     }
 
     /// Compacts the revisions before `revision`, in one attempt.
@@ -83,7 +78,7 @@ impl Service {
     pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
         let admitted = self.admit(origin, Operation::Operate).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = compaction::submit(&self.runtime, running, revision, deadline);
+        let work = compaction::submit(running, revision, deadline);
         admitted.serve(work).await
     }
 

@@ -10,7 +10,6 @@ use kv_client_protocol::api::{
 use kv_port::{Commit, Error, Grant, RENEWALS_MAX};
 use rpc_core::rpc::Ctx;
 
-use crate::machine::levels::LEVEL_BULK;
 use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Named, Origin, WriteId};
@@ -28,7 +27,7 @@ impl KvStore for Service {
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
+        let read = move || read::versions(running, request.clone(), deadline);
         admitted
             .serve_as(self.admission.turns.serve(deadline, read), requests::read)
             .await
@@ -89,9 +88,6 @@ impl Service {
         let read = || read::read(running.clone(), request.clone(), deadline);
         let work = async {
             confirmed?;
-            if request.at.is_some() {
-                running.require_versions(&self.runtime, deadline).await?;
-            }
             match origin {
                 Origin::Call(_) => {
                     self.admission
@@ -124,7 +120,7 @@ impl Service {
     ) -> Result<LeasesReply, Error> {
         let admitted = self.admit(origin, Operation::Leases(&request)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(list::list(&self.runtime, running, request, deadline)).await
+        admitted.serve(list::list(running, request, deadline)).await
     }
 
     /// Commits the transaction of a call, with terms if there are any.
@@ -204,12 +200,7 @@ impl Service {
         let id = name.id()?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         let login = admitted.access.login.clone();
-        let work = async {
-            if grant.id < 0 {
-                running.require_level(&self.runtime, LEVEL_BULK, deadline).await?;
-            }
-            write::commit(self.space(running), id, commit, &login, deadline).await
-        };
+        let work = write::commit(self.space(running), id, commit, &login, deadline);
         admitted.serve_as(work, results::committed).await
     }
 
@@ -248,7 +239,6 @@ impl Service {
             if let Some(cluster) = cluster {
                 running.check_lineage(cluster)?;
             }
-            running.require_versions(&self.runtime, deadline).await?;
             self.leases.renew(&self.runtime, running, &login, leases, deadline).await
         };
         admitted.serve(work).await
@@ -262,7 +252,7 @@ impl Service {
     ) -> Result<HistoryReply, Error> {
         let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(&self.runtime, running, request.clone(), deadline);
+        let read = move || read::versions(running, request.clone(), deadline);
         admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
 

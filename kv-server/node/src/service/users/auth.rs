@@ -19,9 +19,8 @@ use super::tokens::{Signer, TokenTtl};
 use super::{Logins, UsersState, passwords};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::follow;
-use crate::machine::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::replica::{proposal, refusal};
+use crate::replica::{proposal, readiness, refusal};
 use crate::service::Running;
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
@@ -38,10 +37,9 @@ pub(in crate::service) async fn change_auth(
     deadline: Instant,
 ) -> Result<AuthChanged, Error> {
     let running = space.running;
-    let level = if matches!(change, AuthChange::SetKey { .. }) { LEVEL_KEYS } else { LEVEL_USERS };
-    space.prepare(id, level, Proposed::NoKeys, deadline).await?;
+    space.prepare(id, Proposed::NoKeys, deadline).await?;
     let attempt = proposal::Attempt::new(id, &without_password(&change))?;
-    let command = TransactionCommand::Auth(users.command(space.runtime, running, change, deadline).await?);
+    let command = TransactionCommand::Auth(users.command(space.runtime, change, deadline).await?);
     changed(&proposal::commit(&running.node, attempt, command, sender, deadline).await?)
 }
 
@@ -74,6 +72,7 @@ impl Logins<'_> {
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
             && !is_alone
+            && readiness::has_serving_level(&running.node)
             && running.node.look(|rows, _| follow::standby(rows).is_none())
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
@@ -95,7 +94,6 @@ impl Logins<'_> {
         password: String,
         deadline: Instant,
     ) -> Result<(), KvError> {
-        running.require_level(self.runtime, LEVEL_LOGINS, deadline).await?;
         let password = self.users.passwords.store(self.runtime, password, deadline).await?;
         let command = TransactionCommand::Auth(AuthCommand::Rehash { name, since, password }).encode();
         let command = command.map_err(|error| KvError::Disk { reason: error.to_string() })?;
@@ -108,7 +106,6 @@ impl UsersState {
     async fn command(
         &self,
         runtime: &Runtime,
-        running: &Running,
         change: AuthChange,
         deadline: Instant,
     ) -> Result<AuthCommand, KvError> {
@@ -125,11 +122,8 @@ impl UsersState {
                 AuthCommand::AddUser(name, Some(store(password).await?))
             }
             AuthChange::DeleteUser(name) => AuthCommand::DeleteUser(name),
-            AuthChange::ChangePassword { name, password } if running.node.level() >= LEVEL_LOGINS => {
-                AuthCommand::NewPassword(name, store(password).await?)
-            }
             AuthChange::ChangePassword { name, password } => {
-                AuthCommand::ChangePassword(name, store(password).await?)
+                AuthCommand::NewPassword(name, store(password).await?)
             }
             AuthChange::SetKey { name, key } => AuthCommand::SetKey(name, key),
             AuthChange::GrantRole { user, role } => AuthCommand::GrantRole(user, role),

@@ -12,10 +12,9 @@ use rpc_core::runtime::Runtime;
 use super::tokens::TokenTtl;
 use crate::machine::KvMachine;
 use crate::machine::auth::AuthCommand;
-use crate::machine::levels::LEVEL_LOGINS;
 use crate::machine::native_txn::TransactionCommand;
 use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
-use crate::replica::proposal;
+use crate::replica::{proposal, readiness};
 
 /// Tokens that are being extended, or wait for that. One task runs while there are any.
 #[derive(Clone, Default)]
@@ -24,7 +23,8 @@ pub(crate) struct Extensions(Arc<Mutex<BTreeSet<TokenId>>>);
 impl Extensions {
     /// Extends a token soon. If that fails, its next use tries again.
     pub(crate) fn add(&self, runtime: &Runtime, node: &Node<KvMachine>, token: TokenId, ttl: TokenTtl) {
-        if node.level() < LEVEL_LOGINS {
+        // A token is used before its request is admitted.
+        if !readiness::has_serving_level(node) {
             return;
         }
         let mut waiting = self.lock();

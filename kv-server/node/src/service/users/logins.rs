@@ -12,6 +12,7 @@ use super::Logins;
 use super::tokens::{self, Claim, Signer, TokenTtl};
 use crate::machine::rights::{self, Needs};
 use crate::machine::{auth, token_ends};
+use crate::replica::readiness;
 use crate::service::Running;
 use crate::service::admit::access;
 
@@ -101,9 +102,10 @@ impl Logins<'_> {
     /// As [`Logins::catch_up`], but fails at once if the node has no leader, and soon if it loses it.
     pub(crate) async fn catch_up_if_led(&self) -> Result<(), Error> {
         let node = &self.running.wait().await.node;
-        if node.level() == 0 {
+        if !readiness::has_serving_level(node) {
             // A new cluster has no state to fall back on, so its first election is awaited.
-            let _ = node.wait_for(|_| node.level() > 0, self.runtime.now() + CATCH_UP_TIME_MAX).await;
+            let deadline = self.runtime.now() + CATCH_UP_TIME_MAX;
+            let _ = node.wait_for(|_| readiness::has_serving_level(node), deadline).await;
         }
         if !node.hears_leader() {
             return Err(KvError::NoQuorum.into());

@@ -28,7 +28,6 @@ impl Watches<'_> {
         let poll =
             self.long_poll(origin, &admitted, &ChangesRequest { keys, after, wait_ms, previous: false });
         let work = async move {
-            running.require_versions(self.runtime, deadline).await?;
             read::reach(running, after, deadline).await?;
             let Found { changes, next } = poll.answer(IfLarge::Refuse, audited).await?;
             Ok::<_, Error>(AuditReply {

@@ -91,8 +91,8 @@ impl Subscriber {
     pub(crate) fn add(&mut self, id: i64, watch: &Watch) -> Result<u64, Error> {
         let node = &self.hub.node;
         readiness::check_data(node)?;
-        if node.level() == 0 {
-            // There is no history yet, as in the first moments of a cluster.
+        // The watches of a stream do not pass the admission.
+        if !readiness::has_serving_level(node) {
             return Err(KvError::NotLeader { leader: None }.into());
         }
         self.check_fence()?;

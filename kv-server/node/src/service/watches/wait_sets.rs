@@ -22,7 +22,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::subscriptions::Subscriber;
 use super::watch_budget::{Slots, WatchBudget};
 use super::{Watches, WatchesState};
-use crate::machine::levels::LEVEL_VERSIONS;
 use crate::service::Running;
 use crate::service::admit::admission::Client;
 use crate::service::admit::admitted::Admitted;
@@ -288,7 +287,7 @@ impl WaitSet {
         if let Some(cluster) = after.cluster {
             self.running.check_lineage(cluster)?;
         }
-        if self.running.node.level() < LEVEL_VERSIONS || after.revision > self.subscriber.revision() {
+        if after.revision > self.subscriber.revision() {
             return Err(Error::Unsupported("the revision is not in the history"));
         }
         // The keys of the request keep the memory of the whole message.

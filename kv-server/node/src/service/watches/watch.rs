@@ -1,6 +1,6 @@
 //! Watches over UDP: calls that return the next changes of keys, or wait for one.
 
-pub(crate) mod poll;
+mod poll;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,23 +12,13 @@ use kv_client_protocol::api::{
 use kv_port::watch::Position;
 use kv_port::{Error, RequestContext};
 
-pub(crate) use self::poll::{Found, IfLarge, LongPoll};
+pub(super) use self::poll::{Found, IfLarge, LongPoll};
 use super::Watches;
 use super::subscriptions::{Changed, Hub, Subscriber};
 use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::origin::Origin;
-use crate::service::admit::turns::AnswerSize;
 use crate::service::keys::read::reach;
-
-/// Changes from before format level 1, which are in no history. `compat` implements this for [`LongPoll`].
-pub(crate) trait PlainChanges {
-    /// Returns whether the changes after a revision are of this kind.
-    fn is_plain_after(&self, revision: u64) -> bool;
-
-    /// Returns the next of these changes, or waits for one as long as there can be further ones.
-    fn plain_changes(&self) -> impl Future<Output = Result<Found<Change>, KvError>> + Send;
-}
 
 impl<'a> Watches<'a> {
     /// Returns the next changes without waiting, from an offset within a revision.
@@ -61,7 +51,7 @@ impl<'a> Watches<'a> {
     ) -> Result<ChangesReply, Error> {
         // A watch mostly waits, and their number has its own limit.
         drop(admitted.permit.take());
-        let mut poll = self.long_poll(origin, &admitted, &request);
+        let poll = self.long_poll(origin, &admitted, &request);
         let after = request.after;
         drop(request);
         let work = async move {
@@ -75,7 +65,7 @@ impl<'a> Watches<'a> {
         admitted.serve(work).await
     }
 
-    pub(crate) fn long_poll(
+    pub(super) fn long_poll(
         self,
         origin: Origin<'_>,
         admitted: &Admitted<'_>,
@@ -120,28 +110,8 @@ impl<'a> Watches<'a> {
 
 impl LongPoll<'_> {
     /// Returns the next changes with their values, once the node has applied `needed`.
-    async fn changes(&mut self, needed: At, if_large: IfLarge) -> Result<Found<Change>, Error> {
-        let Watches { running, runtime, admission, .. } = self.watches;
-        let deadline = self.deadline;
-        if self.previous {
-            // Only the history has the states before the changes.
-            running.require_versions(runtime, deadline).await?;
-        }
-        reach(running, needed, deadline).await?;
-        if self.is_plain_after(self.from.revision_before()) {
-            // Boxed because it is large, and few requests need it.
-            let found = Box::pin(admission.turns.serve(deadline, || self.plain_changes())).await?;
-            if !found.changes.is_empty() || self.is_plain_after(found.next.revision_before()) {
-                return Ok(found);
-            }
-            self.from = found.next;
-        }
+    async fn changes(&self, needed: At, if_large: IfLarge) -> Result<Found<Change>, Error> {
+        reach(self.watches.running, needed, self.deadline).await?;
         self.answer(if_large, Changed::read).await
-    }
-}
-
-impl AnswerSize for Found<Change> {
-    fn size(&self) -> usize {
-        self.changes.iter().map(AnswerSize::size).sum()
     }
 }

@@ -67,7 +67,6 @@ impl Reading {
             Box::pin(self.next_turn()).await;
         }
         let effort = &mut self.effort;
-        // Before format level 1, there is no history for a pin to keep.
         let read = |rows: &dyn VersionsRead| {
             (rows.span().oldest <= revision).then(|| read(rows, effort)).transpose()
         };

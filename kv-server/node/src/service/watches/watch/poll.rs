@@ -18,14 +18,14 @@ use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
 
 /// Call that waits for changes.
 pub(crate) struct LongPoll<'a> {
-    pub(crate) watches: Watches<'a>,
+    pub(super) watches: Watches<'a>,
     pub(super) client: Client,
     pub(super) sender: Sender,
-    pub(crate) keys: KeyRange,
-    pub(crate) from: Position,
-    pub(crate) previous: bool,
+    pub(super) keys: KeyRange,
+    pub(super) from: Position,
+    pub(super) previous: bool,
     /// Time at which it stops waiting for new changes.
-    pub(crate) end: Instant,
+    pub(super) end: Instant,
     pub(super) deadline: Instant,
 }
 
@@ -142,7 +142,7 @@ async fn load<T: Send>(mut source: Source, pages: Arc<[Page]>, read: Read<T>) ->
 /// Id of the only watch.
 const ID: i64 = 0;
 /// Refusal when there are too many watches. A place becomes free only when another watch ends.
-pub(crate) const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
+const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
 /// Maximum size in bytes of the previous values in an answer. One revision can remove thousands of large values.
 const PREVIOUS_SIZE_MAX: usize = 4 << 20;
 /// Memory in bytes of a waiting call with its task, besides the copies of its bounds.
