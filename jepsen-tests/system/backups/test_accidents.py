@@ -147,7 +147,7 @@ def test_both_sides_of_a_fork_are_restored_by_their_names(rig: Rig) -> None:
     assert sorted(found) == [["common", "copy"], ["common", "original"]]
 
 
-@pytest.mark.release("0b4327b")
+@pytest.mark.release
 def test_backups_of_the_last_release_are_continued(rig: Rig, released: Path) -> None:
     programs = rig.programs
     settings = place(rig)

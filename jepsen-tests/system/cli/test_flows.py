@@ -1,7 +1,7 @@
 """Transfers between two banks, and flows in Python, while workers, banks and leaders are killed (docs/guides/flows.md).
 
-FLOWS_COUNT is the number of transfers of the long scenario. EARLIER_BANKS is the absolute path of the example of an
-earlier version, which then runs one of the workers, and asks again at the end.
+FLOWS_COUNT is the number of transfers of the long scenario. EARLIER_BANKS is the absolute path of the example of the
+latest release, which then runs one of the workers, and asks again at the end.
 """
 
 from __future__ import annotations

@@ -1,5 +1,4 @@
 """`incr`, and increments in `txn`."""
-from pathlib import Path
 
 import pytest
 from rig import Cluster, Rig, eventually
@@ -32,12 +31,3 @@ def test_bounds_and_a_time_to_live(rig: Rig) -> None:
     assert cluster.kv("txn", "--output=json", stdin=f'{{{bounded}, "else": []}}').json()["branch"] == "else"
     cluster.kv("txn", stdin='{"if": [{"key": "n", "value": "49", "is": ">"}]}', code=2, says="a number as text")
     eventually("the counter expires", lambda: cluster.kv("get", "window", code=3))
-
-
-@pytest.mark.release("679ab68")
-def test_an_earlier_release_refuses_bounds_and_a_time_to_live(rig: Rig, released: Path) -> None:
-    cluster = Cluster(rig, 1, programs=released).up()
-    incr = (rig.kv_client, "incr", "n", f"--endpoints={cluster.endpoints}")
-    for flag in "--min=5", "--max=0", "--ttl=1m":
-        rig.run(*incr, flag, code=7, says="older version")
-    rig.run(*incr, matches="^1$")

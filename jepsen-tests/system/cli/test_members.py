@@ -43,8 +43,7 @@ def founder(rig: Rig) -> Pods:
     pods = Pods(rig)
     pods.start(0)
     pods.until("put k v", ".")
-    # Users need a format level that a new cluster reaches a moment after its first write.
-    eventually("the first user", lambda: pods.kv("user", "add", "root"))
+    pods.kv("user", "add", "root")
     pods.kv("user", "grant-role", "root", "root")
     pods.kv("auth", "enable")
     return pods

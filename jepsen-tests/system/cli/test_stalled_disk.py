@@ -6,7 +6,6 @@ import contextlib
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from rig import Cluster, Rig, eventually
@@ -89,16 +88,4 @@ def test_a_frozen_single_node_has_no_quorum(rig: Rig) -> None:
         expect_reported_stall(cluster)
         wait_for_check(cluster, 5, "has had a stalled disk")
         cluster.kv("wait", "--timeout=1s", code=5)
-    wait_for_check(cluster, 0)
-
-
-@pytest.mark.release("a610a71")
-def test_a_frozen_follower_of_an_earlier_version_is_found_by_its_lag(rig: Rig, released: Path) -> None:
-    cluster = with_volume(Cluster(rig, programs=released))
-    cluster.start(1)
-    cluster.programs = rig.programs
-    lead(cluster.up(), 2)
-    with frozen(cluster):
-        cluster.kv("put", "key", "value")
-        wait_for_check(cluster, 4, "does not keep up")
     wait_for_check(cluster, 0)

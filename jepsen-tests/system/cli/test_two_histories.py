@@ -67,9 +67,9 @@ def test_a_quorum_yields_if_it_has_only_renewed_a_lease(cluster: Cluster, rig: R
     trial.check()
 
 
-@pytest.mark.release("5e8baa8")
+@pytest.mark.release
 @pytest.mark.parametrize("earlier", [[1], [1, 2], [3]])
-def test_all_choose_the_same_survivor_beside_an_earlier_version(rig: Rig, released: Path, earlier: list[int]) -> None:
+def test_all_choose_the_same_survivor_beside_the_latest_release(rig: Rig, released: Path, earlier: list[int]) -> None:
     cluster = Cluster(rig, options={"format-level-max": 10}).up()
     cluster.programs = released
     for node in {1, 2}.intersection(earlier):
@@ -77,9 +77,8 @@ def test_all_choose_the_same_survivor_beside_an_earlier_version(rig: Rig, releas
         cluster.up()
     programs = released if 3 in earlier else rig.programs
     trial = meet_trial(cluster, lambda: call(cluster, "auth/role/delete", {"role": "old"}), programs)
-    for node in (1, 2):
-        cluster.processes.pop(node).wait(7)
-    trial.check()
+    trial.wait(7)
+    cluster.wait_until_ready()
 
 
 def test_an_old_majority_does_not_replace_the_recovered_member(rig: Rig) -> None:

@@ -12,8 +12,7 @@ from .client import connect
 from .load import KEYS, Renewer, Watcher, Worker, Writer
 from .messages import Message
 
-# The latest release, and its format level.
-RELEASE = "0b4327b"
+# The format level of the latest release.
 RELEASED_LEVEL = 10
 NEW_LEVEL = 11
 # Number of steps that each client must make after each restart.
@@ -135,7 +134,7 @@ class Update:
             raise Failure(f"the keys are {found} instead of {expected}")
 
 
-@pytest.mark.release(RELEASE)
+@pytest.mark.release
 def test_rolling_update(rig: Rig, released: Path) -> None:
     programs = rig.programs
     cluster = Cluster(rig, programs=released).up()

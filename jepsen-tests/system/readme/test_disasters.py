@@ -111,8 +111,8 @@ def test_the_backups_are_restored(rig: Rig) -> None:
     restore, start = blocks("Restore from the backups")
     is_verified = 'until kv-client status | grep "verified revision $revision,"; do sleep 0.2; done'
     warns_of_hold = """
-KV_FORMAT_LEVEL_MAX=9 kv-server restore --config "$machine/kv-server.toml" --data trial --until latest > said
-grep 'warning: format_level_max = 9 does not apply' said
+KV_FORMAT_LEVEL_MAX=10 kv-server restore --config "$machine/kv-server.toml" --data trial --until latest > said
+grep 'warning: format_level_max = 10 does not apply' said
 """
     type_in(rig, is_verified, "lose 1 2 3", warns_of_hold, everywhere(restore), everywhere(start))
 
@@ -159,13 +159,13 @@ def upgrade_then(rig: Rig, released: Path, *steps: str) -> None:
     type_in(rig, *trial, *steps, "healthy", is_back, setup=f"previous={shlex.quote(str(released / 'kv-server'))}")
 
 
-@pytest.mark.release("0b4327b")
+@pytest.mark.release
 def test_a_rollback_before_the_switch_keeps_all_writes(rig: Rig, released: Path) -> None:
     downgrade, _, _ = blocks("Roll back", "upgrade")
     upgrade_then(rig, released, everywhere(downgrade), '[ "$(kv-client get trial)" = yes ]')
 
 
-@pytest.mark.release("0b4327b")
+@pytest.mark.release
 def test_a_rollback_after_the_switch_serves_the_snapshot(rig: Rig, released: Path) -> None:
     _, set_aside, restore = blocks("Roll back", "upgrade")
     switch = 'sed -i /^format_level_max/d "$machine/kv-server.toml"; systemctl stop; systemctl start; healthy\n'

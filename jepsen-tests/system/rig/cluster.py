@@ -48,7 +48,7 @@ class Cluster(Nodes):
             "key-file": self.key_file,
         }
         if not self.key_file and self.programs == self.rig.programs:
-            # The rig asks over UDP, also where the HTTP port needs credentials. Releases allow that by default.
+            # The rig asks over UDP, also where the HTTP port needs credentials. The release allows that by default.
             settings["members-only"] = "false"
         if self.certificates:
             settings["http-tls-cert"] = self.certificates.certificate("server")
@@ -104,7 +104,7 @@ class Cluster(Nodes):
         if not {self.addresses[node] for node in self.processes} <= {view["address"] for view in views}:
             return False
 
-        # A new cluster raises its level a moment after it serves, once all members run. Leases need that.
+        # A cluster that began without one of its members raises its level a moment after all of them run.
         if len(self.processes) < len(self.ids) or "format-level-max" in self.options:
             return True
         if any(member["reason"] == "setting" for member in (status.get("format") or {}).get("held_by", [])):

@@ -26,7 +26,7 @@ TIMEOUT = 600
 SKIPPED = 77
 FOLDERS = {
     "programs": "folder of kv-server and kv-client (default: target/debug)",
-    "released": "folder with one folder of programs for each released commit (default: build them from git)",
+    "released": "folder with a folder of programs that is named after the latest release's commit (default: build them from git)",
     "judges": "folder of the judges of the gRPC API",
     "patroni": "checkout of Patroni, for etcd/patroni_features.py",
     "logs": "folder that gets the whole logs and the pictures of each scenario",
@@ -86,8 +86,8 @@ def cluster(rig: Rig) -> Cluster:
 
 @pytest.fixture
 def released(request: pytest.FixtureRequest) -> Path:
-    """The folder with the programs of the commit in the marker `release`."""
-    return _released(request.config, request.node.get_closest_marker("release"))
+    """The folder with the programs of the latest release. The scenario needs the marker `release`."""
+    return _released(request.config)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
@@ -112,8 +112,8 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
     for marker in pyfuncitem.iter_markers("namespaces"):
         for install in marker.kwargs.get("tools", []):
             install()
-    for marker in pyfuncitem.iter_markers("release"):
-        _released(pyfuncitem.config, marker)
+    if pyfuncitem.get_closest_marker("release"):
+        _released(pyfuncitem.config)
 
     config = pyfuncitem.config
     options = flags({name: config.getoption(f"--{name}") for name in [*FOLDERS, "jepsen-tests", "seed"]})
@@ -168,10 +168,9 @@ def _needs_namespaces(item: pytest.Item) -> bool:
     return item.get_closest_marker("namespaces") is not None and not namespaces.is_inside()
 
 
-def _released(config: pytest.Config, marker: pytest.Mark) -> Path:
-    commit: str = marker.args[0]
+def _released(config: pytest.Config) -> Path:
     folder: Path | None = config.option.released
-    return folder / commit if folder else tools.release(commit)
+    return folder / tools.RELEASE if folder else tools.release()
 
 
 def _settings(config: pytest.Config) -> Settings:

@@ -1,4 +1,4 @@
-"""Programs of other projects, and earlier releases. Each function returns a path, and installs on first use."""
+"""Programs of other projects, and our latest release. Each function returns a path, and installs on first use."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from .environment import ORIGINAL, TOP
 from .errors import CommandFailed, Missing
 
 FOLDER = TOP / "target/tools"
-# Time limit for the build of an earlier release.
+# Commit of the latest release. No scenario needs older programs.
+RELEASE = "0b4327b"
+# Time limit for its build.
 RELEASE_BUILD_SECONDS = 3600
 
 
@@ -119,31 +121,29 @@ def conda(package: str) -> Path:
     return _cached(package.replace("=", "-"), create) / "bin"
 
 
-def release(commit: str) -> Path:
-    """Returns the folder with kv-server and kv-client of an earlier commit, built from git without optimization."""
+def release() -> Path:
+    """Returns the folder with kv-server and kv-client of the latest release, built from git without optimization."""
 
     def build(folder: Path) -> None:
         try:
-            _run("git", "cat-file", "-e", commit, cwd=TOP)
+            _run("git", "cat-file", "-e", RELEASE, cwd=TOP)
         except CommandFailed:
-            raise Missing(f"needs the commit {commit}: run `git fetch --unshallow`, or pass --released") from None
+            raise Missing(f"needs the commit {RELEASE}: run `git fetch --unshallow`, or pass --released") from None
 
-        # The releases share their compiled dependencies. The source lies outside, where today's .cargo does not apply.
-        target = FOLDER / "release-build"
-        with _lock(target.name), tempfile.TemporaryDirectory() as name:
+        # The source lies outside, where today's .cargo does not apply.
+        with tempfile.TemporaryDirectory() as name, tempfile.TemporaryDirectory(dir=FOLDER) as target:
             source = Path(name)
-            _run("git", "archive", "--output", source / "source.tar", commit, cwd=TOP)
-            # With the commit's timestamps, Cargo would take the crates of the previous build as up to date.
-            _run("tar", "--extract", "--touch", "--file", "source.tar", cwd=source)
+            _run("git", "archive", "--output", source / "source.tar", RELEASE, cwd=TOP)
+            _run("tar", "--extract", "--file", "source.tar", cwd=source)
             options = ["--locked", f"--target-dir={target}", "--config=profile.dev.debug=false"]
             packages = ["--package=kv-server", "--package=kv-client"]
             _run("cargo", "build", *options, *packages, cwd=source, seconds=RELEASE_BUILD_SECONDS)
 
             folder.mkdir()
             for program in ("kv-server", "kv-client"):
-                shutil.copy(target / "debug" / program, folder)
+                shutil.copy(Path(target, "debug", program), folder)
 
-    return _cached(f"release-{commit}", build)
+    return _cached(f"release-{RELEASE}", build)
 
 
 def _cached(name: str, install: Callable[[Path], None]) -> Path:

@@ -267,7 +267,7 @@ class Level(Recording):
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("programs", type=Path, help="directory with kv-server and kv-client of 0.1.5")
+    parser.add_argument("programs", type=Path, help="directory with kv-server and kv-client of 0b4327b")
     parser.add_argument("levels", type=int, nargs="*", default=LEVELS, help="levels to record [default: all]")
     options = parser.parse_args()
 
