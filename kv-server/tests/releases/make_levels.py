@@ -19,7 +19,7 @@ from recording import Recording
 from rig import PATIENCE, Cluster, Failure, Rig, Settings, eventually
 
 LEVELS = range(10)
-PACKED_SIZE_MAX = 128_000
+PACKED_SIZE_MAX = 100_000
 
 # The format levels at which features begin.
 VERSIONS, TERMS, COMPACTION, USERS, USER_KEYS, FOUNDING, ALARMS, INCREMENTS = 1, 2, 4, 5, 6, 7, 8, 9

@@ -81,10 +81,10 @@ class Recording:
 
     def pack(self, path: Path, names: list[str], size_max: int) -> None:
         """Packs files and directories of the scenario's folder."""
-        # The ballast only reserves space, and the next start creates it again. The journal files are mostly zeros.
+        # The ballast only reserves space, and the next start creates it again. The large files are mostly zeros.
         options = ["--exclude=BALLAST", "--sparse", "--hole-detection=raw", "--owner=0", "--group=0", "--numeric-owner"]
-        for journal in self.folder.glob("*/JOURNAL.*"):
-            self.rig.run("fallocate", "--dig-holes", journal)
+        for file in [*self.folder.glob("*/JOURNAL.*"), *self.folder.glob("*/sled/db")]:
+            self.rig.run("fallocate", "--dig-holes", file)
         self.rig.run("tar", "--create", "--use-compress-program=gzip -9", *options, "--file", path, *names)
         if path.stat().st_size > size_max:
             raise Failure(f"{path} has more than {size_max:,} bytes")
