@@ -36,7 +36,7 @@ pub use batch::Batch;
 pub use call::{Call, Calling, Remote};
 pub use channel::SlowLink;
 pub use context::Ctx;
-pub use error::{CallError, CallOutcome, Code, Failure, MethodError, Never, Outcome, RpcError};
+pub use error::{CallError, CallOutcome, Code, Failure, MethodError, Never, RpcError};
 pub use path::{MethodId, Path};
 pub use policy::MethodPolicy;
 pub use reference::ServiceRef;

@@ -300,9 +300,6 @@ impl<F> fmt::Debug for Scatter<F> {
     }
 }
 
-/// Name of [`PeerReply`] in version 0.1.0.
-pub use self::PeerReply as Reply;
-
 /// Result of the call to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerReply<T, E> {

@@ -64,10 +64,6 @@ use self::contract::{PATH, peers_services};
 use self::set::{EndpointSet, Moment};
 use crate::gather;
 
-/// Earlier name of [`RefusedEntry`].
-#[deprecated(note = "renamed to `RefusedEntry`")]
-pub type Refusal = RefusedEntry;
-
 /// Intervals and timeouts of gossip.
 #[derive(Clone, Debug)]
 pub struct Config {

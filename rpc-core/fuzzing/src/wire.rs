@@ -148,7 +148,6 @@ fn put(buf: &mut Vec<u8>, frame: &Frame) {
         }
         Frame::Cancel { call, code } => frame::put_cancel(buf, *call, *code),
         Frame::Seen { floor } => frame::put_seen(buf, *floor),
-        Frame::Accepted { call } => frame::put_accepted(buf, *call),
         Frame::MaxData { bytes } => frame::put_max_data(buf, *bytes),
         Frame::Drain { last_call, after_ms } => frame::put_drain(buf, *last_call, *after_ms),
         Frame::Close { code, reason } => frame::put_close(buf, *code, reason),
@@ -190,7 +189,6 @@ pub(super) fn frame_seeds() -> Vec<Vec<u8>> {
         },
         &|buf| frame::put_cancel(buf, 8, 3),
         &|buf| frame::put_seen(buf, 1 << 40),
-        &|buf| frame::put_accepted(buf, 10),
         &|buf| frame::put_max_data(buf, 1 << 24),
         &|buf| frame::put_drain(buf, 12, 500),
         &|buf| frame::put_grant(buf, 6, 80_000),

@@ -10,7 +10,7 @@ from kv_client.rpc.connection import method_id
 from kv_client.rpc.errors import Code, Outcome, RpcError, read_answer
 from kv_client.rpc.messages import Outgoing
 from kv_client.rpc.wire import (
-    COMPRESSED, IDEMPOTENT, LANE, META, NORMAL_LANE, OF_RESPONSE, Accepted, Drain, Grant, Part, Resp,
+    COMPRESSED, IDEMPOTENT, LANE, META, NORMAL_LANE, OF_RESPONSE, Drain, Grant, Part, Resp,
 )
 
 from . import bodies, envelope
@@ -122,7 +122,6 @@ class Connection(connection.Connection):
         else:
             context = Context(self, number, method, Meta(), self.loop.time() + left_us / 1e6)
             self.running[number] = self.loop.create_task(self._serve(context, flags, body))
-            self.loop.call_later(self.probe_timeout(), self._accept, number)
 
     async def _serve(self, context, flags, body):
         """Until its end or CANCEL; the deadline is left to the caller. What came compressed is answered so."""
@@ -132,11 +131,6 @@ class Connection(connection.Connection):
             self.handles.passed(context.call, True, handles)
             form, answer = envelope.pack(Meta(), answer, flags & COMPRESSED and self.theirs.features & 1)
             self._answer(context.call, flags & LANE | form, status, answer)
-            self.flush()
-
-    def _accept(self, number):
-        if number in self.running:
-            self.control.append(Accepted(number))
             self.flush()
 
     def _answer(self, number, flags, status, body):
@@ -183,8 +177,6 @@ class Connection(connection.Connection):
     def matters(self, frame):
         if isinstance(frame, Resp):
             return frame.call in self.taken
-        if isinstance(frame, Accepted):
-            return frame.call in self.running
         return super().matters(frame)
 
     # --- memory for large messages -----------------------------------------------------------------------------------

@@ -182,7 +182,7 @@ async def notes(remote):
     await until(lambda: remote.call("note.sum"), 5)
 
 
-async def rust_calls(key=None, rust=(), went=("Accepted",), **settings):
+async def rust_calls(key=None, rust=(), went=(), **settings):
     service = Service()
     peer = await Peer.start(key=key, methods=service.methods(), **settings)
     async with Rust(*options(key, settings.get("node")), *rust, "call", "%s:%d" % peer.address) as caller:

@@ -11,7 +11,7 @@ from kv_client.rpc.params import Params
 from kv_client.rpc.peer import init_body, prologue, reply_body
 from kv_client.rpc.security import Noise
 from kv_client.rpc.wire import (
-    Accepted, Ack, Cancel, Close, Drain, MaxData, Part, Ping, Req, Resp, Seen, read_frames, u, write_frame,
+    Ack, Cancel, Close, Drain, MaxData, Part, Ping, Req, Resp, Seen, read_frames, u, write_frame,
 )
 
 from . import envelope
@@ -29,7 +29,6 @@ FRAMES = [
     Part(2, 0x12, 3, 2000, None, b"def"),
     Cancel(4, 7),
     Seen(34),
-    Accepted(1),
     Drain(6, 0),
     Ping(),
 ]

@@ -95,7 +95,11 @@ mod tests {
             assert_eq!(CallTag::of(form, &message), Some(tag));
             assert!(tag.covers(&message));
             assert!(!tag.covers(&[&message[..message.len() - 1], b"!"].concat()));
-            assert_eq!(Meta::read(&message), Ok((meta, message.len() - 4)), "as earlier versions read it");
+            assert_eq!(
+                Meta::read(&message),
+                Ok((meta, message.len() - 4)),
+                "as a peer without tags reads it"
+            );
             assert_eq!(unpack(form, message, &Space::new(100)).unwrap().body, "body");
         }
     }

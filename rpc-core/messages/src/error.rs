@@ -22,9 +22,6 @@ pub enum CallOutcome {
     Unknown,
 }
 
-/// Name of [`CallOutcome`] in version 0.1.0.
-pub use self::CallOutcome as Outcome;
-
 impl fmt::Display for CallOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -28,10 +28,6 @@ pub struct Path {
     known: Arc<Mutex<Known>>,
 }
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for Path {}
-impl std::panic::RefUnwindSafe for Path {}
-
 /// Cache of earlier look-ups at a path, with at most [`NAMES_MAX`] of each kind.
 #[derive(Default)]
 struct Known {

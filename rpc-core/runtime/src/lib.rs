@@ -6,7 +6,6 @@
 //! with [`Runtime::current`]. Libraries with static runtime traits (openraft) rely on that.
 
 mod boot_time;
-mod compat;
 mod current;
 pub mod driver;
 pub mod random;
@@ -28,8 +27,6 @@ use self::current::Within;
 use self::timeout::{Limit, Timeout};
 
 pub use boot_time::BootTime;
-#[expect(deprecated, reason = "the type is kept for programs that use it")]
-pub use compat::Clocks;
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

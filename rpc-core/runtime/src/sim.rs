@@ -53,10 +53,6 @@ pub struct World {
     _end: Arc<End>,
 }
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for World {}
-impl std::panic::RefUnwindSafe for World {}
-
 /// Breaks the reference cycle between the world and its tasks, which hold runtimes of the world.
 struct End(Arc<Shared>);
 

@@ -27,7 +27,6 @@ from .wire import (
     SETUP_SIZE,
     SHORT_HEADER,
     TAG,
-    Accepted,
     Ack,
     Cancel,
     Close,
@@ -218,7 +217,12 @@ class Connection:
             why = "a copy of this process uses the connection"
             self.end(why)
             raise RpcError(Code.CONNECTION_LOST, Outcome.NOT_EXECUTED, why)
-        return read_answer(answer.status, body)
+        try:
+            return read_answer(answer.status, body)
+        except RpcError as error:
+            if error.code == Code.METHOD_NOT_FOUND:
+                error.message = f"{error.message} (`{name}`)".lstrip()  # The peer knows only its id.
+            raise
 
     async def exchange(self, method: int, flags: int, message: bytes, timeout: float) -> Answer:
         """Sends a request, and waits for its answer. Raises RpcError."""
@@ -524,9 +528,6 @@ class Connection:
             else:
                 self.on_request(part.call, message.head[0], message.flags, message.head[1], body)
 
-    def _on_accepted(self, frame: Accepted) -> None:
-        self._check_ours(frame.call)
-
     def _on_maxdata(self, frame: MaxData) -> None:
         self.max_data = max(self.max_data, frame.bytes)
 
@@ -650,7 +651,7 @@ class Connection:
                         self.large[frame.call].lost(frame.offset)
                 elif isinstance(frame, (Req, Resp)):
                     self.small.append(frame)
-                elif isinstance(frame, (Cancel, MaxData, Drain, Accepted, Grant)):
+                elif isinstance(frame, (Cancel, MaxData, Drain, Grant)):
                     self.control.append(frame)
 
     def _arm(self) -> None:

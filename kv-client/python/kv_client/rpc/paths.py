@@ -10,6 +10,7 @@ Silence is checked only after a retransmission was due, so a healthy path costs 
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import socket
 from collections import defaultdict
@@ -282,7 +283,8 @@ def _open_socket(remote: Address) -> socket.socket:
 
 
 def _describe(error: OSError) -> str:
-    return error.strerror or str(error)
+    text = error.strerror or str(error)
+    return f"{text}, as behind a blackhole route" if error.errno == errno.EINVAL else text
 
 
 def _text(address: Address) -> str:

@@ -169,10 +169,6 @@ class Seen(NamedTuple):
     floor: int
 
 
-class Accepted(NamedTuple):
-    call: int
-
-
 class MaxData(NamedTuple):
     bytes: int
 
@@ -200,9 +196,7 @@ class PathResponse(NamedTuple):
     data: int
 
 
-Frame = Union[
-    Ping, Ack, Req, Resp, Part, Cancel, Seen, Accepted, MaxData, Grant, Drain, Close, PathChallenge, PathResponse
-]
+Frame = Union[Ping, Ack, Req, Resp, Part, Cancel, Seen, MaxData, Grant, Drain, Close, PathChallenge, PathResponse]
 
 # By id: the type, and its fields as the page draws them: `v`, `1` for u8, `8` for u64, `b` for `len v | bytes`.
 LAYOUTS: Dict[int, Tuple[Callable[..., Frame], str]] = {
@@ -211,7 +205,6 @@ LAYOUTS: Dict[int, Tuple[Callable[..., Frame], str]] = {
     5: (Resp, "vv1b"),
     8: (Cancel, "vv"),
     9: (Seen, "v"),
-    10: (Accepted, "v"),
     12: (MaxData, "v"),
     13: (Grant, "vv"),
     15: (Drain, "vv"),

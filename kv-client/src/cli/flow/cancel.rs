@@ -2,7 +2,7 @@
 
 use clap::Args;
 use kv_client::flows::{Cancellation, Flows, OperateError};
-use rpc_core::gather::{Reply, scatter};
+use rpc_core::gather::{PeerReply, scatter};
 
 use super::changed;
 use super::selection::Selection;
@@ -41,10 +41,12 @@ impl Cancel {
             let cancelled = scatter(cancelling).all().await;
             for (id, cancelled) in ids.iter().zip(&cancelled) {
                 let cancelled = match cancelled {
-                    Reply::Ok(cancellation) => Ok(*cancellation),
+                    PeerReply::Ok(cancellation) => Ok(*cancellation),
                     // The flow has ended or changed since it was selected.
-                    Reply::Failed(OperateError::HasEnded | OperateError::IsUndone) if is_selected => continue,
-                    Reply::Failed(error) => Err(error.clone()),
+                    PeerReply::Failed(OperateError::HasEnded | OperateError::IsUndone) if is_selected => {
+                        continue;
+                    }
+                    PeerReply::Failed(error) => Err(error.clone()),
                     // All calls are awaited.
                     _ => continue,
                 };

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rpc_core::gather::{Reply, scatter};
+use rpc_core::gather::{PeerReply, scatter};
 use rpc_core::runtime::{Elapsed, Instant, Runtime};
 use serde::Serialize;
 
@@ -142,9 +142,9 @@ impl Flow {
                 }
                 for (party, vote) in parties.iter().zip(&votes) {
                     match vote {
-                        Reply::Ok(Vote::Yes) => {}
-                        Reply::Ok(Vote::Concluded(decision)) => concluded = Some(*decision),
-                        Reply::Ok(Vote::No(reason)) => {
+                        PeerReply::Ok(Vote::Yes) => {}
+                        PeerReply::Ok(Vote::Concluded(decision)) => concluded = Some(*decision),
+                        PeerReply::Ok(Vote::No(reason)) => {
                             reasons.push((party.name.clone(), PartyError::Refused(shortened(reason))));
                         }
                         silence => {
@@ -164,7 +164,7 @@ impl Flow {
         };
         let conclude = parties.iter().map(|party| party.service.conclude(ballot.clone(), decision));
         let concluded = scatter(conclude).until(runtime, runtime.now() + PATIENCE).all().await;
-        let silent = parties.iter().zip(&concluded).filter(|(_, reply)| !matches!(reply, Reply::Ok(())));
+        let silent = parties.iter().zip(&concluded).filter(|(_, reply)| !matches!(reply, PeerReply::Ok(())));
         let silent: Vec<_> = silent.map(|(party, _)| party.name.clone()).collect();
         // A party that has prepared the change and does not answer will ask by itself. Workers remove the
         // decision after that.

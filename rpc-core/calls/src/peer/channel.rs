@@ -313,7 +313,7 @@ impl Drop for OpenCall {
     }
 }
 
-/// Returns whether an answer belongs to another request with the same call number. Earlier versions repeat no tag.
+/// Returns whether an answer belongs to another request with the same call number. A peer need not repeat the tag.
 fn answers_a_copy(ticket: &Ticket, form: Form, answer: &[u8]) -> bool {
     CallTag::of(form, answer).is_some_and(|tag| Some(tag) != ticket.tag)
         && !plant::ANSWER_OF_COPY.is_planted()

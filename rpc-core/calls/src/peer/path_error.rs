@@ -34,6 +34,8 @@ impl PathError {
         match error.kind() {
             ErrorKind::PermissionDenied => Self::Forbidden(error.to_string()),
             ErrorKind::NetworkUnreachable | ErrorKind::HostUnreachable => Self::NoRoute(error.to_string()),
+            // Linux reports a blackhole route in this way.
+            ErrorKind::InvalidInput => Self::NotSent(format!("{error}, as behind a blackhole route")),
             _ => Self::NotSent(error.to_string()),
         }
     }

@@ -132,9 +132,6 @@ pub struct Budget {
     filled: Mutex<Option<Instant>>,
 }
 
-// Released versions had this from the locks of `std`.
-impl std::panic::RefUnwindSafe for Budget {}
-
 const TOKEN: u64 = 1_000;
 
 impl Budget {

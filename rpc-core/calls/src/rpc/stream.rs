@@ -65,10 +65,6 @@ pub struct Sink<T> {
     item: PhantomData<fn(T)>,
 }
 
-// Released versions had these from the locks of `std`.
-impl<T> std::panic::UnwindSafe for Sink<T> {}
-impl<T> std::panic::RefUnwindSafe for Sink<T> {}
-
 impl<T: Serialize> Sink<T> {
     /// Adds an item, and waits for credit if necessary. Items are sent in the background: `Ok` does not mean
     /// that the item arrived.
@@ -155,10 +151,6 @@ pub struct Source<T> {
     ended: bool,
     item: PhantomData<fn() -> T>,
 }
-
-// Released versions had these from the locks of `std`.
-impl<T> std::panic::UnwindSafe for Source<T> {}
-impl<T> std::panic::RefUnwindSafe for Source<T> {}
 
 impl<T> Source<T> {
     fn new(inlet: Arc<Inlet>) -> Self {

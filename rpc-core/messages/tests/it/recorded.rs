@@ -1,6 +1,5 @@
-//! Compatibility test: messages and frames recorded with version 1 of the protocol must remain readable. The
-//! data in `tests/recorded/v1.txt` is never changed, only extended; the expected text follows the output of
-//! the current reader. A later version adds a separate file.
+//! Messages and frames that were recorded with version 1 of the protocol, in `tests/recorded/v1.txt`, must remain
+//! readable. The expected text follows the output of the current reader.
 //!
 //! A line is `kind name hex`. The following lines that start with `=` contain the expected result.
 

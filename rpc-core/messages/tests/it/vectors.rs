@@ -210,7 +210,6 @@ fn frames() {
     frame::put_part(&mut frames, 2, Lane::Bulk, &PartHead::Request(request_head()), 3, 2_000, b"def");
     frame::put_cancel(&mut frames, 4, 7);
     frame::put_seen(&mut frames, 34);
-    frame::put_accepted(&mut frames, 1);
     frame::put_drain(&mut frames, 6, 0);
     frame::put_ping(&mut frames);
     check("frames", &frames);

@@ -153,10 +153,6 @@ pub struct LinkFaults {
     state: Arc<Mutex<FaultState>>,
 }
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for LinkFaults {}
-impl std::panic::RefUnwindSafe for LinkFaults {}
-
 #[derive(Debug)]
 struct FaultState {
     random: SeededRandom,

@@ -140,10 +140,6 @@ pub struct SimSocket {
     address: SocketAddr,
 }
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for SimSocket {}
-impl std::panic::RefUnwindSafe for SimSocket {}
-
 impl SimSocket {
     pub(super) fn new(
         shared: Arc<Shared>,

@@ -32,11 +32,6 @@ pub struct Config {
     /// waits, and the shortest goes first. A peer that begins messages and does not finish them holds its
     /// share until the calls are cancelled or the connection ends.
     pub reassembly_bytes_max: u64,
-    /// Has no effect: a response is kept until the caller has acknowledged it.
-    #[deprecated(
-        note = "answers are not kept after they were acknowledged; `answers_bytes_max` bounds the others"
-    )]
-    pub answers_kept_bytes: usize,
     /// Bytes of unacknowledged responses on all connections together. Default 256 MiB, at least
     /// `message_size_max`. Above the limit a response that does not fit one packet is replaced by SERVER_BUSY
     /// (executed); smaller ones are always sent.
@@ -95,7 +90,6 @@ pub struct Config {
 }
 
 impl Default for Config {
-    #[expect(deprecated, reason = "programs may set the field")]
     fn default() -> Self {
         Self {
             datagram_size_max: 16_000,
@@ -103,7 +97,6 @@ impl Default for Config {
             calls_max: 1_024,
             message_window: 16 << 20,
             reassembly_bytes_max: 256 << 20,
-            answers_kept_bytes: 4 << 20,
             answers_bytes_max: 256 << 20,
             connections_max: 10_000,
             connections_per_address_max: 10_000,

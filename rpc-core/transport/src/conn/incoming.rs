@@ -326,8 +326,6 @@ impl Conn {
                         self.discard(cx, call, serving);
                     }
                 }
-                // Earlier versions announce a slow handler. An acknowledgement shows as much.
-                Frame::Accepted { call } => self.own(call)?,
                 Frame::MaxData { bytes } => self.outbox.raise_window(bytes),
                 Frame::Grant { call, upto } => {
                     let response = call.is_multiple_of(2) != self.initiator;

@@ -343,8 +343,8 @@ fn candidates(securities: &KeySet<Security>, header: Long, init: &Init) -> Vec<S
     if let [new, _] = &candidates[..]
         && new.has_third_message()
     {
-        // Either key can read this first message, so its payload decides. Clients of earlier versions name no key, and
-        // keep the old one. The ephemeral key is not used for reading.
+        // Either key can read this first message, so its payload decides. A client that names no key keeps
+        // the old one. The ephemeral key is not used for reading.
         let prologue = Prologue::new(header.version, header.scid, &init.versions);
         let named = Handshake::accept(new, &prologue, [0; 32]).and_then(|mut it| it.read(&init.message));
         let named = named.unwrap_or_default();

@@ -111,10 +111,6 @@ impl RingKeys {
 #[derive(Clone)]
 pub struct KeyRing(Arc<Shared>);
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for KeyRing {}
-impl std::panic::RefUnwindSafe for KeyRing {}
-
 struct Shared {
     keys: Mutex<RingKeys>,
     /// Number of replacements, which endpoints compare for each datagram.

@@ -25,7 +25,6 @@ const RESP: u64 = 5;
 const PART: u64 = 6;
 const CANCEL: u64 = 8;
 const SEEN: u64 = 9;
-const ACCEPTED: u64 = 10;
 const MAX_DATA: u64 = 12;
 const GRANT: u64 = 13;
 const DRAIN: u64 = 15;
@@ -85,7 +84,6 @@ pub enum Frame {
     Part(Part),
     Cancel { call: u64, code: u64 },
     Seen { floor: u64 },
-    Accepted { call: u64 },
     MaxData { bytes: u64 },
     Grant { call: u64, upto: u64 },
     Drain { last_call: u64, after_ms: u64 },
@@ -131,7 +129,6 @@ impl Frame {
             PART => Self::Part(read_part(reader)?),
             CANCEL => Self::Cancel { call: reader.varint()?, code: reader.varint()? },
             SEEN => Self::Seen { floor: reader.varint()? },
-            ACCEPTED => Self::Accepted { call: reader.varint()? },
             MAX_DATA => Self::MaxData { bytes: reader.varint()? },
             GRANT => Self::Grant { call: reader.varint()?, upto: reader.varint()? },
             DRAIN => Self::Drain { last_call: reader.varint()?, after_ms: reader.varint()? },
@@ -159,7 +156,7 @@ impl Frame {
     /// Returns whether the frame only answers. Its acknowledgement can then be delayed, since the sender of a
     /// missing answer is asked again.
     pub const fn is_answer(&self) -> bool {
-        matches!(self, Self::Response { .. } | Self::Accepted { .. } | Self::Seen { .. })
+        matches!(self, Self::Response { .. } | Self::Seen { .. })
     }
 }
 
@@ -346,11 +343,6 @@ pub fn put_cancel(buf: &mut Vec<u8>, call: u64, code: u64) {
 /// Appends SEEN.
 pub fn put_seen(buf: &mut Vec<u8>, floor: u64) {
     put_numbers(buf, &[SEEN, floor]);
-}
-
-/// Appends ACCEPTED, which only earlier versions send.
-pub fn put_accepted(buf: &mut Vec<u8>, call: u64) {
-    put_numbers(buf, &[ACCEPTED, call]);
 }
 
 /// Appends MAX_DATA.

@@ -34,7 +34,6 @@ fn every_frame_reads_back() {
     put_part(&mut buf, 5, Lane::Normal, &PartHead::Response { status: 1, form: COMPRESSED }, 0, 9, b"abc");
     put_cancel(&mut buf, 6, 7);
     put_seen(&mut buf, 8);
-    put_accepted(&mut buf, 10);
     put_max_data(&mut buf, 1 << 24);
     put_grant(&mut buf, 12, 1 << 40);
     put_drain(&mut buf, 12, 500);
@@ -54,7 +53,6 @@ fn every_frame_reads_back() {
         part(5, true, Lane::Normal, 0, Some(PartHead::Response { status: 1, form: COMPRESSED }), b"abc"),
         Frame::Cancel { call: 6, code: 7 },
         Frame::Seen { floor: 8 },
-        Frame::Accepted { call: 10 },
         Frame::MaxData { bytes: 1 << 24 },
         Frame::Grant { call: 12, upto: 1 << 40 },
         Frame::Drain { last_call: 12, after_ms: 500 },

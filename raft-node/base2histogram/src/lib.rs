@@ -1,1 +1,0 @@
-//! Empty placeholder. Cargo.toml says why it exists.
