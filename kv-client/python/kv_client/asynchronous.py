@@ -32,7 +32,6 @@ from .outcome import (
     Entry,
     Found,
     Incremented,
-    NoSuchMethod,
     NotCommitted,
     OutcomeLost,
     OutcomeUnknown,
@@ -211,7 +210,13 @@ class AsyncClient:
         with contract.naming_key([key], is_numbered=False):
             if is_plain:
                 return await self._write(plain, token, timeout)
-            return await self._write_with(lifetime, to_cas(key, condition, value, lifetime.attach), token, timeout)
+            deadline = self._deadline(timeout)
+            try:
+                return await self._write_with(lifetime, to_cas(key, condition, value, lifetime.attach), token, timeout)
+            except TokenUsed:
+                if token is None or lifetime != UNCHANGED:
+                    raise
+                return await self._recall(plain, token, deadline)
 
     async def increment(
         self,
@@ -283,10 +288,14 @@ class AsyncClient:
         values: Sequence[int] = ()
         if steps := increments.to_steps(increment):
             done, values = await self._increment(plan.transaction, steps, token, timeout)
-        elif plan.plain:
-            return await self._write(plan.plain, token, timeout)
         else:
-            done = await self._commit(plan.transaction, token, timeout, expiry.meta(plan.transaction))
+            deadline = self._deadline(timeout)
+            try:
+                done = await self._commit(plan.transaction, token, timeout, expiry.meta(plan.transaction))
+            except TokenUsed:
+                if token is None or plan.plain is None:
+                    raise
+                return await self._recall(plan.plain, token, deadline)
 
         keys: Sequence[Bytes] = [*increment]
         committed = Committed(done.revision, done.existed(), dict(zip(keys, values)), done.held)
@@ -318,6 +327,14 @@ class AsyncClient:
 
     async def _write(self, operation: Any, token: Optional[str], timeout: Optional[float]) -> Committed:
         return await self._settle("write", {"o": operation}, lambda it: contract.settled(it["r"]), token, timeout)
+
+    async def _recall(self, operation: Any, token: str, deadline: float) -> Committed:
+        """Returns the outcome of a used token, if release 0.1.5 has used it for the same call, which it sends as this
+        `operation` of `kv.write`. Otherwise raises TokenUsed. Since the token is used, nothing is written."""
+        left = deadline - _now()
+        if left <= 0:
+            raise _unknown(Token.parse(token))
+        return await self._write(operation, token, min(left, TIMEOUT_MAX))
 
     async def _write_transaction(
         self, transaction: Transaction, token: Optional[str], timeout: Optional[float]
@@ -424,9 +441,6 @@ class AsyncClient:
                     raise contract.lost(reason)
                 self._token_uses.note(write, body, is_settled=False)
                 raise _unknown(write)
-            if method in increments.METHODS and tally.lacks_method():
-                feature = "increments" if method == "increment" else "bounds or a ttl for increments"
-                raise NotCommitted("denied", f"not committed: the node runs a release without {feature}; upgrade it")
             # A write that only lacked a session is tried again in another one, unless its token was handed out.
             if named or not (is_taken or reason in SESSION_GONE) or _now() >= deadline:
                 raise NotCommitted(reason, f"not committed: {self._why(tally)}")
@@ -563,8 +577,7 @@ class AsyncClient:
         self, key: Bytes, *, limit: Optional[int] = None, timeout: Optional[float] = None
     ) -> DeferredItems[Version]:
         """The versions of a key that are still kept, newest first, and at most `limit`. They are read in pages."""
-        with_writers, without = self._asker("history", timeout), self._asker("versions", timeout)
-        return DeferredItems(Reader(Versions(with_writers, without, contract.to_key(key), limit)))
+        return DeferredItems(Reader(Versions(self._asker("history", timeout), contract.to_key(key), limit)))
 
     def watch(
         self,
@@ -615,7 +628,7 @@ class AsyncClient:
     async def has_expired(self, change: Change, *, timeout: Optional[float] = None) -> Optional[bool]:
         """Returns whether a change of a watch is the expiry of its key. A delete or a revoked lease is not.
 
-        Returns `None` if the cluster cannot tell: it runs an earlier version, or the change has left its history.
+        Returns `None` if the cluster cannot tell, because the change has left its history.
         """
         return await expiry.has_expired(self._asker("ttl_events", timeout), change)
 
@@ -744,8 +757,7 @@ class AsyncClient:
             raise RuntimeError("the client was closed")
         if refused and refused.reason == "compacted":
             raise Compacted(refused.message, refused.fields["r"])
-        kind = NoSuchMethod if tally.lacks_method() else Unavailable
-        raise kind(refused.reason if refused else "unreachable", self._why(tally), tally.is_final())
+        raise Unavailable(refused.reason if refused else "unreachable", self._why(tally), tally.is_final())
 
     def _why(self, tally: Tally) -> str:
         """What a node said tells more than that another one said nothing."""

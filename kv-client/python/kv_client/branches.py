@@ -74,7 +74,7 @@ class Plan(NamedTuple):
 
     transaction: Transaction
     plain: Any
-    """The same as an operation of `kv.write`; `None` if that cannot express it."""
+    """The operation of `kv.write` that release 0.1.5 sends for the same arguments, if any."""
     then: Reads
     otherwise: Reads
 
@@ -109,8 +109,7 @@ def plan(when: Conditions, then: Branch, otherwise: Branch | None, attach: Attac
             raise ValueError("a put in otherwise cannot have a ttl; give it a lease")
         planned.otherwise = other.then
 
-    # Every transaction that `kv.write` can express must use it: the digest of a token covers the request.
-    has_leases = isinstance(attach, int) or any(it["p"]["l"] != "n" for it in planned.then if "p" in it)
+    has_leases = isinstance(attach, int) or any(_lifetime(value) for value in then.put.values())
     needs_commit = has_leases or otherwise is not None or any(reads) or contract.has_guard(when)
     return Plan(planned, None if needs_commit or not contract.fits_write(plain) else plain, reads, other_reads)
 

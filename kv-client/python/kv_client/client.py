@@ -266,7 +266,7 @@ class Client:
     def has_expired(self, change: Change, *, timeout: Optional[float] = None) -> Optional[bool]:
         """Returns whether a change of a watch is the expiry of its key. A delete or a revoked lease is not.
 
-        Returns `None` if the cluster cannot tell: it runs an earlier version, or the change has left its history.
+        Returns `None` if the cluster cannot tell, because the change has left its history.
         """
         return self._run(self._client.has_expired(change, timeout=timeout))
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from .contract import Change
 from .items import Ask
-from .outcome import NoSuchMethod, Unavailable
+from .outcome import Unavailable
 from .transaction import BOUND_LEASE, KEPT, NEW_LEASE, Attach, Transaction, of_key, to_ttl_ms
 
 
@@ -78,12 +78,6 @@ async def has_expired(ttl_events: Ask, change: Change) -> bool | None:
     """Implements `has_expired`. `ttl_events` calls the method of that name."""
     if change.value is not None:
         return False
-    try:
-        reply = await ttl_events({"c": [{"k": change.key, "r": int(change.revision)}]})
-    except Unavailable as error:
-        # An earlier version lacks the method, and denies unknown methods to users.
-        if isinstance(error, NoSuchMethod) or error.reason == "denied":
-            return None
-        raise
+    reply = await ttl_events({"c": [{"k": change.key, "r": int(change.revision)}]})
     (event,) = reply["e"]
     return None if event == "u" else bool(event == "x")

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from .contract import to_limit
 from .items import Ask, Source
-from .outcome import NoSuchMethod, Revision, Unavailable, is_denial
+from .outcome import Revision
 from .pages import PAGE_KEYS
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
@@ -34,19 +34,19 @@ def to_time(ms: int) -> datetime:
 class Versions(Source[Version]):
     """The kept versions of a key, newest first. `revision` is that of the first page.
 
-    `history` and `versions` call the methods of these names.
+    `history` calls the method of that name.
     """
 
-    def __init__(self, history: Ask, versions: Ask, key: bytes, limit: int | None) -> None:
+    def __init__(self, history: Ask, key: bytes, limit: int | None) -> None:
         super().__init__()
-        self._with_writers = history
-        self._without_writers = versions
+        self._history = history
         self._key = key
         self._left = (1 << 64) if limit is None else to_limit(limit)
         self._before: Mapping[str, int] | None = None
 
     async def fetch(self) -> None:
-        page, writers = await self._page({"k": self._key, "b": self._before, "n": min(self._left, PAGE_KEYS)})
+        reply = await self._history({"k": self._key, "b": self._before, "n": min(self._left, PAGE_KEYS)})
+        page, writers = reply["v"], reply["w"]
         if self.revision is None:
             self.revision = page["r"]
         self.waiting.extend(map(_version, page["v"], writers))
@@ -55,17 +55,6 @@ class Versions(Source[Version]):
         if page["v"]:
             self._before = {"c": page["c"], "r": page["v"][-1]["r"]}
         self.has_more = bool(page["x"] and page["v"] and self._left)
-
-    async def _page(self, request: Mapping[str, Any]) -> tuple[Mapping[str, Any], list[str | None]]:
-        try:
-            reply = await self._with_writers(request)
-            return reply["v"], reply["w"]
-        except Unavailable as error:
-            is_older_node = isinstance(error, NoSuchMethod) or (error.reason == "denied" and not is_denial(error))
-            if not is_older_node:
-                raise
-        page = await self._without_writers(request)
-        return page, [None] * len(page["v"])
 
 
 def _version(version: Mapping[str, Any], user: str | None) -> Version:

@@ -50,7 +50,7 @@ class Orders:
         fixed = [_sorted(keys) for keys in self._given[:count]]
         free = self.without_token[count:]
 
-        # The first call may have had no token yet, and version 0.1.3 did not sort.
+        # The first call may have had no token yet.
         likely = dict.fromkeys([Order(*fixed, *free), self.without_token, self._given])
         yield from likely
         for parts in itertools.product(*(itertools.permutations(keys) for keys in free)):

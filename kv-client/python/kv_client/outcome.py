@@ -161,10 +161,6 @@ class Unavailable(Failure):
         """One word for programs, as in the table of docs/reference/json.md."""
 
 
-class NoSuchMethod(Unavailable):
-    """The node runs an older version, which does not have the request."""
-
-
 class Compacted(Failure):
     """The nodes no longer keep the revision that a watch or a read asked for. Read the keys again, and watch from
     there."""
@@ -183,7 +179,7 @@ def is_outage(error: Unavailable) -> bool:
 def is_denial(error: BaseException) -> bool:
     """Returns whether a request was refused because of its user. Only an operator can change that.
 
-    The reason `denied` alone also covers what passes by itself, such as a member that runs an older version.
+    The reason `denied` alone also covers what passes by itself, such as a cluster that is fenced.
     """
     is_refused = isinstance(error, (NotCommitted, Unavailable)) and error.reason == "denied"
     return is_refused and any(f"denied: {text}" in str(error) for text in ("permission denied", "user name is empty"))

@@ -61,9 +61,6 @@ class Tally:
         """Whether the same request would be refused again."""
         return bool(self.refusal and self.refusal.next == Next.STOP or self.failure and self.failure.code in FINAL)
 
-    def lacks_method(self) -> bool:
-        return self.failure is not None and self.failure.code == Code.METHOD_NOT_FOUND
-
 
 class Attempt:
     def __init__(self, address: Address, answer: asyncio.Task[Any], now: float, patience: float) -> None:

@@ -123,6 +123,6 @@ class Lanes:
         """Returns the lane of a method that is not a write."""
         if method in ("renew", "open_session", "close_session"):
             return self._upkeep
-        if method in ("watch", "changes", "wait"):
+        if method in ("changes", "wait"):
             return self._polls
         return self._reads

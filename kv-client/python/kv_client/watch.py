@@ -10,7 +10,7 @@ from typing import Any, Callable
 from .awaitables import Deferred
 from .contract import Change, to_revision
 from .items import Ask, AsyncItems, Items, Reader, Run, Source
-from .outcome import Compacted, NoSuchMethod, Revision, Unavailable
+from .outcome import Compacted, Revision, Unavailable
 from .waiting import Cursor
 
 RETRY_PAUSE = 0.2  # seconds after a request that failed: the client has already looked for a node for its whole time
@@ -75,12 +75,9 @@ class Changes(Source[Change]):
     async def _whole(self, cursor: Cursor) -> Mapping[str, Any]:
         try:
             return await self._wait(cursor)
-        except Compacted as compacted:
+        except Compacted:
             # A node also says so if the next revision is too large for one answer.
-            try:
-                return await self._part(cursor)
-            except NoSuchMethod:
-                raise compacted from None
+            return await self._part(cursor)
 
     async def _part(self, cursor: Cursor) -> Mapping[str, Any]:
         return await self._changes_part({"k": self._keys, "r": cursor.at, "o": self._offset, "p": False})

@@ -14,7 +14,7 @@ from unittest import mock
 
 from kv_client import AsyncClient, flows
 from kv_client.flows import Done, Failed, Flow, FlowError, Flows, Once, Status, Stuck, cover, run, store, worker
-from kv_client.flows.records import Keys, pack
+from kv_client.flows.records import Keys
 
 from .cluster import Cluster
 from .test_flow_records import EXAMPLES
@@ -340,14 +340,6 @@ class Operations(unittest.TestCase):
             async with serve(client, {"code/1": nothing}):
                 self.assertIsInstance(await client.outcome("a"), Stuck)
         self.assertIn(b"no car", (await kv.get("gone/stuck/a")).value)
-
-    @in_store
-    async def test_a_worker_of_an_earlier_version_prevents_a_cancellation(self, kv: AsyncClient) -> None:
-        client = Flows(kv, prefix="old")
-        await client.start("trip/1", "one")
-        await kv.put("old/workers/1", pack(["trip/1"]))
-        with self.assertRaisesRegex(FlowError, "a worker of an earlier version"):
-            await client.cancel("one")
 
     @in_store
     async def test_status_and_list_agree_with_the_command(self, kv: AsyncClient) -> None:

@@ -5,14 +5,10 @@ from __future__ import annotations
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
-from unittest import mock
 
-from kv_client import AsyncClient, ConditionFailed, Increment, NotCommitted, OutcomeUnknown
-from kv_client.rpc.errors import Code, Outcome, RpcError
+from kv_client import ConditionFailed, Increment, NotCommitted, OutcomeUnknown
 
 from .cluster import Cluster
-from .fake import Nodes
-from .virtual_time import in_virtual_time
 
 cluster: Cluster
 
@@ -81,11 +77,3 @@ class Increments(unittest.TestCase):
         self.assertRaisesRegex(ValueError, "must be from", self.kv.increment, "k", 2**63)
         self.assertRaisesRegex(TypeError, "must be a dict", self.kv.txn, increment=["k"])
         self.assertRaisesRegex(ValueError, "limit of 16", self.kv.txn, increment={str(n): 1 for n in range(17)})
-
-
-class OlderNodes(unittest.TestCase):
-    @in_virtual_time
-    async def test_an_increment_is_not_committed(self) -> None:
-        Nodes(self).increment = mock.Mock(side_effect=RpcError(Code.METHOD_NOT_FOUND, Outcome.NOT_EXECUTED))
-        with self.assertRaisesRegex(NotCommitted, "a release without increments"):
-            await AsyncClient("127.0.0.1:1").increment("k")

@@ -22,7 +22,6 @@ from kv_client import (
     candidates,
     history,
 )
-from kv_client.outcome import NoSuchMethod
 
 from .cluster import PROGRAMS, Cluster, until
 
@@ -248,18 +247,6 @@ class History(WithClient):
         self.assertEqual(newest.time.isoformat(timespec="milliseconds").replace("+00:00", "Z"), told)
         self.assertLessEqual(newest.time, datetime.now(timezone.utc))
         self.assertEqual(list(self.kv.history("never written")), [])
-
-    def test_an_older_node_tells_no_writers(self) -> None:
-        written = self.kv.put("old", "1")
-        ask = AsyncClient._ask
-
-        async def older(client: AsyncClient, method: str, *rest: Any) -> Any:
-            if method == "history":
-                raise NoSuchMethod("unreachable", "no such method")
-            return await ask(client, method, *rest)
-
-        with mock.patch.object(AsyncClient, "_ask", older):
-            self.assertEqual([version.revision for version in self.kv.history("old")], [written.revision])
 
     def test_keys_are_read_as_they_were(self) -> None:
         then = self.kv.txn(put={f"past/{name}": name for name in "abc"}).revision

@@ -2,7 +2,7 @@
 
 import asyncio
 import unittest
-from typing import Any
+from typing import Any, Callable
 
 from kv_client import AsyncClient, Committed, ConditionFailed, NotCommitted, OutcomeLost, OutcomeUnknown, contract
 from kv_client.rpc.errors import MethodError
@@ -32,12 +32,12 @@ class Orders(unittest.TestCase):
         self.restarted = self.cluster.client()
         self.addCleanup(self.restarted.close)
 
-    def delete_unsorted(self, deleted: list[str], token: str) -> Committed:
-        """Sends the keys in the given order, as version 0.1.3 does."""
+    def write_as_released(self, operation: Any, token: str) -> Committed:
+        """Sends an operation of `kv.write`, as release 0.1.5 does for `txn` and `cas`."""
 
         async def send() -> Committed:
             async with AsyncClient(self.cluster.endpoints, timeout=20) as old:
-                return await old._write(contract.txn({}, {}, deleted), token, None)
+                return await old._write(operation, token, None)
 
         return asyncio.run(send())
 
@@ -67,15 +67,29 @@ class Orders(unittest.TestCase):
 
     def test_a_transaction_of_an_earlier_release_is_recognized_or_lost(self) -> None:
         token = self.kv.new_token()
-        first = self.delete_unsorted(keys("few", 4), token)
+        first = self.write_as_released(contract.txn({}, {}, keys("few", 4)), token)
         self.assertEqual(self.kv.txn(delete=set(keys("few", 4)), token=token), first)
 
         token = self.kv.new_token()
-        first = self.delete_unsorted(keys("many", 12), token)
+        first = self.write_as_released(contract.txn({}, {}, keys("many", 12)), token)
         with self.assertRaises(OutcomeLost) as lost:
             self.kv.txn(delete=sorted(keys("many", 12)), token=token)
         self.assertEqual(lost.exception.reason, "token_used")
         self.assertEqual(self.kv.txn(delete=keys("many", 12), token=token), first)
+
+    def test_an_update_of_the_latest_release_is_recognized_and_not_applied_again(self) -> None:
+        repeats: list[tuple[Any, Callable[[str], Committed]]] = [
+            (contract.txn({"u": "1"}, {"u": "2"}, ()), lambda it: self.kv.txn(when={"u": "1"}, put={"u": "2"}, token=it)),
+            (contract.cas("u", "1", "2"), lambda it: self.kv.cas("u", "1", "2", token=it)),
+        ]
+        for operation, repeat in repeats:
+            self.kv.put("u", "1")
+            token = self.kv.new_token()
+            first = self.write_as_released(operation, token)
+            self.kv.put("u", "1")
+            self.assertEqual(repeat(token), first)
+            self.assertEqual(self.kv.resolve(token).revision, first.revision)
+            self.assertEqual(self.kv.get("u").value, b"1")
 
     def test_a_transaction_that_differs_in_every_order_is_not_committed(self) -> None:
         token = self.kv.new_token()

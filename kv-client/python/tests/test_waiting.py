@@ -10,7 +10,7 @@ from typing import Any
 from unittest import mock
 
 from kv_client import AsyncClient, AsyncLease, NotCommitted, OutcomeUnknown
-from kv_client.rpc.errors import Code, MethodError, Outcome, RpcError
+from kv_client.rpc.errors import MethodError
 from kv_client.turns import IN_FLIGHT_MAX, WRITES_MAX, Turns
 
 from .fake import Connection, Nodes
@@ -172,9 +172,9 @@ class Watches(unittest.TestCase):
         await self.all_are_told()
 
     @in_virtual_time
-    async def test_older_nodes_get_long_polls_until_they_are_upgraded(self) -> None:
-        missing = RpcError(Code.METHOD_NOT_FOUND, Outcome.NOT_EXECUTED)
-        with mock.patch.object(self.nodes, "wait", side_effect=missing):
+    async def test_watches_use_long_polls_until_the_node_has_room_for_a_set(self) -> None:
+        full = MethodError({"dn": {"w": "no room"}})
+        with mock.patch.object(self.nodes, "wait", side_effect=full):
             await self.begin()
             self.assertEqual(await self.calls_in(10), COUNT)
         await asyncio.sleep(60)
@@ -182,15 +182,14 @@ class Watches(unittest.TestCase):
         self.change_all()
         await self.all_are_told()
 
-    async def settles_with_a_full_set(self, refusal: Any, drops_the_set: bool) -> None:
+    @in_virtual_time
+    async def test_only_the_watches_beyond_a_full_set_get_long_polls(self) -> None:
         unlimited = self.nodes.wait
 
         async def limited(argument: Any) -> Any:
             if len(self.nodes.sets.get(argument["s"], RangeSet()).ranges) + len(argument["a"]) <= 256:
                 return await unlimited(argument)
-            if drops_the_set:
-                del self.nodes.sets[argument["s"]]
-            raise MethodError(refusal)
+            raise MethodError({"dn": {"w": "no room"}})
 
         with mock.patch.object(self.nodes, "wait", limited):
             await self.begin()
@@ -200,16 +199,8 @@ class Watches(unittest.TestCase):
             await self.all_are_told()
 
     @in_virtual_time
-    async def test_only_the_watches_beyond_a_full_set_get_long_polls(self) -> None:
-        await self.settles_with_a_full_set({"dn": {"w": "no room"}}, drops_the_set=False)
-
-    @in_virtual_time
-    async def test_a_set_that_an_older_node_drops_is_not_rebuilt_for_ever(self) -> None:
-        await self.settles_with_a_full_set({"b": {"w": 1000}}, drops_the_set=True)
-
-    @in_virtual_time
     async def test_timeouts_do_not_add_up_without_a_set(self) -> None:
-        self.nodes.wait = mock.Mock(side_effect=MethodError({"dn": {"w": "unknown method"}}))
+        self.nodes.wait = mock.Mock(side_effect=MethodError({"dn": {"w": "no room"}}))
         await self.begin()
         self.assertFalse(any(task.done() for task in self.tasks))
         self.nodes.manner = hang("changes")

@@ -33,7 +33,7 @@ async def _planned(store: Store, id: str, reason: str) -> Transaction | None:
         flow = unpack(Active, active.value)
         if flow.get("cancelled") is not None:
             return None
-        flow = await _cancelled(store, id, flow, reason)
+        flow = _cancelled(id, flow, reason)
         # Its worker loses the flow.
         return _continued(store, id, active, flow, [keys.claim(id)])
     item, _ = await store.item_at(keys.ended(id), at)
@@ -47,19 +47,16 @@ async def _planned(store: Store, id: str, reason: str) -> Transaction | None:
         raise _refusal(id, "it has ended")
     # It may have got stuck while it was undone. Then it has a reason already.
     if "Err" not in (flow["returned"] or {}):
-        flow = await _cancelled(store, id, flow, reason)
+        flow = _cancelled(id, flow, reason)
     return _continued(store, id, item, {**flow, "resumed_ms": wall_ms()}, [keys.ended(id), keys.stuck(id)])
 
 
-async def _cancelled(store: Store, id: str, flow: Active, reason: str) -> Active:
+def _cancelled(id: str, flow: Active, reason: str) -> Active:
     """Returns the record of a flow that is undone for this reason."""
     if flow["returned"] is not None:
         has_result = "Ok" in flow["returned"]
         raise _refusal(id, "its function has returned a result" if has_result else "it is being undone already")
-    if await store.has_old_worker(flow["kind"]):
-        raise _refusal(id, "a worker of an earlier version serves its kind, and must be updated first")
     reason = shortened(reason)
-    # A worker of an earlier version that starts later ends the flow with this error.
     return {**flow, "returned": {"Err": pack(reason)}, "resumed_ms": wall_ms(), "cancelled": reason}
 
 
@@ -73,7 +70,7 @@ async def _end_without_worker(store: Store, id: str) -> None:
     """Ends a cancelled flow that has nothing to undo, if no worker serves its kind."""
     # Read first: while this key is unchanged, no worker has claimed the flow, so all that is read below stays true.
     waiting = await store.item(store.keys.waiting(id))
-    if not waiting or await store.workers_of(waiting.value.decode(errors="replace")):
+    if not waiting or await store.is_served(waiting.value.decode(errors="replace")):
         return
     saved = await store.load(id)
     reason = saved.flow.get("cancelled") if saved else None

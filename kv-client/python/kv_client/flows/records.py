@@ -16,7 +16,7 @@ DATA_SIZE_MAX = 256 << 10  # of an input
 RESULT_SIZE_MAX = 1 << 20  # of a result or an error
 NAME_SIZE_MAX = 200  # bytes of the id of a flow, the name of a step or a kind
 REASON_SIZE_MAX = 4 << 10  # bytes; the rest is cut off
-CANCELS = "\0cancels"  # among the kinds of a worker: it obeys `Active.cancelled`
+CANCELS = "\0cancels"  # among the kinds of a worker: it obeys `Active.cancelled`; clients of release 0.1.5 check that
 
 Result = Dict[str, bytes]
 """`{"Ok": value}` or `{"Err": error}`, each encoded."""

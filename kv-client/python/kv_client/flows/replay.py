@@ -40,7 +40,6 @@ SLEEP_SHORT = 3.0  # seconds of a sleep for which the worker keeps the flow: ano
 PAUSE_MIN, PAUSE_MAX = 0.1, 10.0  # seconds between attempts
 FAILURES_QUIET = 4  # attempts after which operators see them
 ATTEMPTS_MIN = 600.0  # seconds for the attempts of each worker, unless the patience is shorter
-OLD_WORKER_PAUSE = 1.0  # seconds between two looks at the key of a flow that must keep its worker
 FAREWELL_MAX = 5.0  # seconds that a function may take to end after it was cancelled
 
 log = logging.getLogger("kv_client")
@@ -234,15 +233,12 @@ class Replay:
 
     async def _until_exists(self, name: str, step: WaitStepRecord, key: bytes) -> Optional[bytes]:
         store, has_timer = self.journal.store, step.get("has_timer", False)
-        while True:
-            # The timer first: a key that was written before the timeout counts.
-            timer = await self._try(store.item(store.keys.timer(self.journal.id, name))) if has_timer else None
-            found = await self._try(self._read_awaited(name, key))
-            if found or (has_timer and not timer):
-                return found.value if found else None
-            if not await self._try(store.has_old_worker(self.journal.flow["kind"])):
-                await self._stop(Waits(name, key, timer.lease if timer else None))
-            await asyncio.sleep(OLD_WORKER_PAUSE)
+        # The timer first: a key that was written before the timeout counts.
+        timer = await self._try(store.item(store.keys.timer(self.journal.id, name))) if has_timer else None
+        found = await self._try(self._read_awaited(name, key))
+        if not found and (timer or not has_timer):
+            await self._stop(Waits(name, key, timer.lease if timer else None))
+        return found.value if found else None
 
     async def _read_awaited(self, name: str, key: bytes) -> Optional[Item]:
         try:

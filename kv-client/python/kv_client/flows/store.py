@@ -27,7 +27,7 @@ from ..transaction import (
     unchanged,
 )
 from ..waiting import Cursor
-from .records import CANCELS, Active, End, EndedFlow, Keys, StepRecord, pack, unpack
+from .records import Active, End, EndedFlow, Keys, StepRecord, pack, unpack
 from .retention import Retention
 
 RETRY_PAUSE = 0.2  # seconds after a request that failed: the client has already looked for a leader for its whole time
@@ -152,19 +152,13 @@ class Store:
     async def needs_worker(self, id: str) -> bool:
         return not await self.has_ended(id) and await self.item(self.keys.claim(id)) is None
 
-    async def workers_of(self, kind: str) -> List[List[str]]:
-        """For each worker that serves a kind, all that it has registered."""
-        workers = []
+    async def is_served(self, kind: str) -> bool:
+        """Whether any worker serves this kind."""
         for worker in await self.items(self.keys.group("workers")):
             with contextlib.suppress(TypeError, ValueError):
-                served = cbor.read(worker.value)
-                if kind in served:
-                    workers.append(served)
-        return workers
-
-    async def has_old_worker(self, kind: str) -> bool:
-        """Whether a worker serves this kind that neither obeys a cancellation nor wakes flows that wait for keys."""
-        return any(CANCELS not in served for served in await self.workers_of(kind))
+                if kind in cbor.read(worker.value):
+                    return True
+        return False
 
     @never_paused
     async def left_ms(self, lease: int) -> int:

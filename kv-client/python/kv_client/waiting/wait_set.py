@@ -12,7 +12,7 @@ from typing import Any, Callable, NamedTuple
 
 from ..contract import WATCH_WAIT_MS
 from ..nodes import as_value, is_over, shared, unwrap
-from ..outcome import Compacted, NoSuchMethod, Unavailable
+from ..outcome import Compacted, Unavailable
 from .cursor import Cursor, Progress
 from .long_polls import LongPolls
 
@@ -20,9 +20,6 @@ ADDS_MAX = 256  # in one request
 DROPS_MAX = 4_096
 REOPEN_PAUSE = 0.05  # seconds after a node lacked the set
 REFUSAL_PAUSE = 60.0  # seconds after which a cluster that refused the set is asked again: it may have room by then
-# Times in a row that a set may be lost before it is complete. A node of version 0.1.3 drops a set that is too large, and
-# the retry only learns that it is gone.
-LOSSES_MAX = 2
 
 Poll = Callable[[str, Mapping[str, Any]], Awaitable[Any]]
 """Calls a method with the client's retries and timeout. The wait `w` of the request is added to that time."""
@@ -45,7 +42,6 @@ class WaitSet:
         self._idle_call: asyncio.Task[Any] | None = None
         self._refused_until = -math.inf
         self._accepted = 0  # number of waiters at the last refusal
-        self._losses = 0
         self._reopen()
 
     def _reopen(self) -> None:
@@ -132,12 +128,7 @@ class WaitSet:
             return True
 
         if reply is None:
-            self._losses += 1
-            if self._losses > LOSSES_MAX:
-                self._turn_away([*added, *self._to_add])
             return False
-        if not self._to_add:
-            self._losses = 0
 
         if not self._to_drop and len(self._to_add) == len(self._parked):
             self._reopen()  # The node has ended the set, because it is empty.
@@ -180,7 +171,7 @@ def _take(ids: set[int], count: int) -> list[int]:
 
 
 def _is_refusal(error: Exception) -> bool:
-    """Returns whether ordinary long polls may work where the set does not, as with nodes of an earlier release."""
-    if isinstance(error, (NoSuchMethod, Compacted)):
+    """Returns whether ordinary long polls may work where the set does not."""
+    if isinstance(error, Compacted):
         return True
     return isinstance(error, Unavailable) and error.reason in ("denied", "busy", "too_large", "too_many_keys")
