@@ -128,8 +128,7 @@ pub const PAGE_KEYS_MAX: u32 = 1_000;
 pub const PAGE_SIZE_FULL: usize = 256 * 1024;
 /// Maximum number of keys that one page counts if only their number is requested.
 pub const PAGE_COUNT_MAX: u32 = 50_000;
-/// Maximum number of changes of one revision that a watch reports, and of keys in a [`Lease`]. Before format level 7,
-/// a transaction changes at most as many keys, and a lease has at most as many.
+/// Maximum number of changes of one revision that a watch reports, and of keys in a [`Lease`].
 pub const CHANGED_KEYS_MAX: usize = 4_096;
 /// Minimum time to live of a lease in milliseconds.
 pub const TTL_MS_MIN: u64 = 1_000;

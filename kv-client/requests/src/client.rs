@@ -165,8 +165,8 @@ impl Client {
         if let Err(error) = op.check() {
             return Outcome::NotCommitted(Reason::Refused(error.into()));
         }
-        if let Some(update) = cas::keeping_leases(&op) {
-            return cas::outcome_of(&op, self.commit(update).await);
+        if let Some(transaction) = cas::as_transaction(&op) {
+            return cas::outcome_of(&op, self.commit(transaction).await);
         }
         let written = self.in_session(|write| write.send_checked(&op)).await;
         written.map_or_else(Outcome::from, Outcome::from)
@@ -271,30 +271,14 @@ impl Client {
         })
     }
 
-    /// Returns the members with their names and URLs. A node of an earlier version has no names, and knows only the
-    /// numbers of members that were never replaced.
+    /// Returns the members with their names and URLs.
     ///
     /// # Errors
     /// Fails if no member answers in time.
     pub async fn roster(&self) -> Result<Roster, Refusal> {
         let mut ledger = Ledger::default();
-        let (roster, status) = (self.remotely(KvRosterClient::roster), self.remotely(KvClient::status));
-        let call = |address, limit| {
-            let (roster, status) = (roster(address, limit), &status);
-            Box::pin(async move {
-                match roster.await {
-                    Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-                        match status(address, limit).await {
-                            Ok(status) => Ok(status.roster()),
-                            Err(CallError::Method(never)) => match never {},
-                            Err(CallError::Rpc(error)) => Err(CallError::Rpc(error)),
-                        }
-                    }
-                    answer => answer,
-                }
-            })
-        };
-        let judge = |answer: Result<Roster, CallError<KvError>>| match answer {
+        let call = self.remotely(KvRosterClient::roster);
+        let judge = |answer: Result<Roster, CallError<KvError>>| match answer.map_err(deny_missing_method) {
             Ok(roster) if !roster.members.is_empty() => ControlFlow::Break(roster),
             Ok(_) => {
                 let empty = KvError::NotMember { phase: "it knows no members".to_owned() };
@@ -306,7 +290,7 @@ impl Client {
         answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }
 
-    /// Adds, promotes, updates or removes a member, and returns its id. Needs format level 7.
+    /// Adds, promotes, updates or removes a member, and returns its id.
     ///
     /// # Errors
     /// Fails if the change was refused, or is not known to be made.
@@ -609,7 +593,7 @@ impl Client {
             open.fetch_add(1, Ordering::Relaxed);
             call(address, limit)
         };
-        let judge = |answer: Result<R, CallError<KvError>>| match answer.map_err(name_older_version) {
+        let judge = |answer: Result<R, CallError<KvError>>| match answer.map_err(deny_missing_method) {
             Ok(answer) => ControlFlow::Break(Some(answer)),
             Err(error) => {
                 let are_others_open = open.fetch_sub(1, Ordering::Relaxed) > 1;
@@ -689,15 +673,13 @@ impl Write {
         if let Err(error) = op.check() {
             return Outcome::NotCommitted(Reason::Refused(error.into()));
         }
-        if let Some(update) = cas::keeping_leases(&op) {
-            return cas::outcome_of(&op, self.commit(update).await);
+        if let Some(transaction) = cas::as_transaction(&op) {
+            return cas::outcome_of(&op, self.commit(transaction).await);
         }
         self.send_checked(&op).await.map_or_else(Outcome::from, Outcome::from)
     }
 
-    async fn send_checked(mut self, op: &WriteOp) -> Result<WriteReply, WriteError> {
-        self.has_other_orders =
-            matches!(op, WriteOp::Txn(txn) if txn.conditions.len() > 1 || txn.changes.len() > 1);
+    async fn send_checked(self, op: &WriteOp) -> Result<WriteReply, WriteError> {
         let request = |WriteId { cluster, session, sequence, floor }| WriteRequest {
             cluster,
             session,
@@ -834,12 +816,11 @@ fn is_disk_full(error: &CallError<KvError>) -> bool {
     matches!(error, CallError::Method(KvError::DiskFull { .. }))
 }
 
-/// Converts the error of a node without the requested method to the refusal of nodes that have it, but must
-/// wait until all members do.
-fn name_older_version(error: CallError<KvError>) -> CallError<KvError> {
+/// Makes the refusal of a peer without the requested method final.
+fn deny_missing_method(error: CallError<KvError>) -> CallError<KvError> {
     match error {
         CallError::Rpc(error) if error.code == Code::MethodNotFound => {
-            let reason = Denial::OLDER_NODE.to_owned();
+            let reason = Denial::NO_METHOD.to_owned();
             CallError::Method(KvError::Denied { reason })
         }
         error => error,

@@ -240,7 +240,7 @@ impl Refusal {
     }
 
     /// Returns whether the request was refused because of its user, which only an operator can change.
-    /// [`KvError::Denied`] also covers what passes by itself, such as a member that runs an older version.
+    /// [`KvError::Denied`] also covers what passes by itself, such as a cluster that is fenced.
     #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         matches!(

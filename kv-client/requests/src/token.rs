@@ -14,7 +14,7 @@ pub struct Token {
     pub cluster: u128,
     /// Id of the session.
     pub session: u64,
-    /// Name of the write in the session: its number, and since format level 9 also a random stamp.
+    /// Name of the write in the session: its number and, in all but old tokens, a random stamp.
     pub sequence: u64,
     /// Earliest expiry of the session, in milliseconds since the Unix epoch by the client's wall clock.
     pub expires_ms: u64,

@@ -2,12 +2,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use kv_client::api::{BackupStatus, KvError, KvPast, PastReply, PastRequest, kv_past_services, kv_services};
+use kv_client::api::{BackupStatus, KvError, KvPast, PastReply, PastRequest, kv_past_services};
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 use serde_json::json;
 
 use crate::support::command::Real;
+use crate::support::played;
 
 #[derive(Default)]
 struct Backups(Mutex<Option<BackupStatus>>);
@@ -26,7 +27,7 @@ impl KvPast for Backups {
 async fn status_shows_the_backups_and_warns_if_they_fail_or_are_old() {
     let backups = Arc::new(Backups::default());
     let real = Real::start_serving(Security::insecure(), |table| {
-        kv_services(table.node(1)).merge(kv_past_services(backups.clone()))
+        played::services(table, 1).merge(kv_past_services(backups.clone()))
     });
     for without in [&real, &Real::start()] {
         let ran = without.run(&["status"]).await;

@@ -5,8 +5,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
-use kv_client::api::{KvError, kv_services};
-use rpc_core::security::Security;
+use kv_client::api::KvError;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
@@ -15,7 +14,7 @@ use crate::support::played::{Manner, SNAPSHOT};
 
 #[tokio::test]
 async fn put_get_cas_delete_as_typed() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let put = real.run(&["put", "greeting", "hello"]).await;
     assert_eq!((put.code, put.text()), (Some(0), "committed at revision 102 (nothing was there before)\n"));
     let get = real.run(&["get", "greeting"]).await;
@@ -34,7 +33,7 @@ async fn put_get_cas_delete_as_typed() {
 
 #[tokio::test]
 async fn a_transaction_is_read_from_a_file_or_stdin() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     assert_eq!(real.run(&["put", "a", "1"]).await.code, Some(0));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("txn.json");
@@ -52,7 +51,7 @@ async fn a_transaction_is_read_from_a_file_or_stdin() {
 
 #[tokio::test]
 async fn a_transaction_has_128_conditions_and_128_changes() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let txn = async |condition_count: usize, put_count: usize| {
         let conditions: Vec<_> =
             (0..condition_count).map(|n| format!(r#"{{"key":"k{n}","absent":true}}"#)).collect();
@@ -100,7 +99,7 @@ async fn a_session_without_unknown_writes_is_closed() {
 
 #[tokio::test]
 async fn json_follows_its_schema() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let put = real.run(&["--output", "json", "put", "k", "v"]).await.json();
     assert_eq!(
         put,
@@ -135,7 +134,7 @@ async fn bench_reports_no_more_than_its_rate() {
 #[cfg(all(target_os = "linux", not(kv_portable)))]
 #[tokio::test]
 async fn bench_that_is_interrupted_before_its_load_reports_no_impossible_usage() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let bench = real.begin(&["bench", "--gets", "--keys", "1000000"]);
     real.until(|table| !table.keys().is_empty()).await;
     let ended = interrupted(bench, "-INT").await;
@@ -148,7 +147,7 @@ async fn bench_that_is_interrupted_before_its_load_reports_no_impossible_usage()
 
 #[tokio::test]
 async fn bench_removes_only_its_own_keys_unless_they_are_kept() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run(&["put", "own", "1"]).await;
     for (options, left) in [(&[][..], 1), (&["--keep"], 4), (&[], 4)] {
         let words = [&["bench", "--seconds", "100ms", "--mix", "50", "--keys", "3"], options].concat();
@@ -159,7 +158,7 @@ async fn bench_removes_only_its_own_keys_unless_they_are_kept() {
 
 #[tokio::test]
 async fn bench_removes_its_keys_after_a_signal() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for (name, code) in [("-INT", 130), ("-TERM", 143), ("-HUP", 129)] {
         let bench = real.begin(&["bench", "--seconds", "5m"]);
         real.until(|table| !table.keys().is_empty()).await;
@@ -250,7 +249,7 @@ async fn lines_of_a_batch_with_the_same_key_take_effect_in_their_order() {
     // In a large batch, puts are committed together.
     let others: String = (0..2_000).map(|number| put(&format!("other/{number}"), "")).collect();
     for (kind, lines) in [("write", lines.clone()), ("commit", lines + &others)] {
-        let real = Real::start_with_history();
+        let real = Real::start();
         real.table.set(1, Manner::DoFirstLate(kind));
         let batch = real.run_with(&["batch"], &lines).await;
         assert_eq!((batch.code, batch.text().lines().count()), (Some(0), lines.lines().count()));
@@ -447,15 +446,6 @@ async fn sessions_that_nobody_closed_are_listed_and_ended() {
 }
 
 #[tokio::test]
-async fn a_node_of_an_older_version_lists_its_connections_and_ends_no_sessions() {
-    let real = Real::start_serving(Security::insecure(), |table| kv_services(table.node(1)));
-    let listed = real.run(&["admin", "sessions", "--output", "json"]).await;
-    assert_eq!(listed.code, Some(0), "{listed:?}");
-    assert!(listed.text().ends_with("],\"ended\":0,\"sessions\":null}\n"), "{}", listed.text());
-    real.run(&["admin", "sessions", "--end-unused", "1h"]).await.says(5, "cannot end sessions");
-}
-
-#[tokio::test]
 async fn wrong_usage_is_2_and_a_limit_is_8_before_anything_is_sent() {
     let long_key = "k".repeat(4_097);
     let table: [(&[&str], i32, &str); 33] = [
@@ -534,7 +524,7 @@ async fn a_wrong_command_line_is_refused_without_its_values() {
 
 #[tokio::test]
 async fn a_pattern_that_finds_nothing_is_explained() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run(&["put", "app/a", "1"]).await;
     real.run(&["list", "app/*"]).await.says(0, "use `kv-client list app/`");
     real.run(&["get", "app/*"]).await.says(3, "use `kv-client list --values app/`");
@@ -576,7 +566,7 @@ async fn a_snapshot_goes_into_a_pipe_and_its_messages_do_not() {
 
 #[tokio::test]
 async fn a_write_that_ended_well_can_be_resolved_by_its_token_file() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token").display().to_string();
     let (mut sessions, mut closed) = (0, 0);

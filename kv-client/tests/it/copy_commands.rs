@@ -12,7 +12,7 @@ async fn listed(real: &Real, prefix: &str) -> String {
 
 /// Returns a node with more keys below `old/` than `mv` can move in one transaction.
 fn with_many_keys() -> Real {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for number in 0..70 {
         set(&real, &format!("old/{number:02}"), Some(b"v"), None);
     }
@@ -21,7 +21,7 @@ fn with_many_keys() -> Real {
 
 #[tokio::test]
 async fn a_small_move_is_one_transaction_and_overwrites_only_if_asked() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for (key, value) in [("old/a", b"1"), ("old/b", b"2"), ("older", b"3"), ("new/b", b"x")] {
         set(&real, key, Some(value), None);
     }
@@ -39,7 +39,7 @@ async fn a_small_move_is_one_transaction_and_overwrites_only_if_asked() {
 
 #[tokio::test]
 async fn mistaken_names_change_nothing() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "app/a", Some(b"1"), None);
     real.run(&["mv", "app/", "new/"]).await.says(3, "--prefix takes all keys");
     real.run(&["mv", "--prefix", "", "new/"]).await.says(2, "may be empty");
@@ -54,7 +54,7 @@ async fn mistaken_names_change_nothing() {
 
 #[tokio::test]
 async fn an_atomic_move_takes_a_value_that_was_written_meanwhile() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "a", Some(b"old"), None);
     real.table.set(1, Manner::DoFirstLate("commit"));
     let child = real.begin(&["mv", "a", "b"]);
@@ -131,7 +131,7 @@ async fn an_interrupted_move_leaves_one_name_for_each_key_and_is_continued() {
 
 #[tokio::test]
 async fn the_keys_of_locks_are_left_alone() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "app/lock/1f", Some(b""), Some(0x1f));
     set(&real, "app/port", Some(b"80"), None);
     let refused = "belongs to a lock or an election";
@@ -151,7 +151,7 @@ async fn the_keys_of_locks_are_left_alone() {
 
 #[tokio::test]
 async fn the_largest_value_is_moved() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "a", Some(&vec![7; VALUE_SIZE_MAX]), None);
     real.run(&["mv", "a", "b"]).await.says(0, "");
     assert_eq!(real.table.keys(), ["b"]);

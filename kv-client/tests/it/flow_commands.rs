@@ -16,7 +16,7 @@ const TRIP: Kind<u32, u32, String> = Kind::new("trip/1");
 
 #[tokio::test]
 async fn an_operator_sees_a_stuck_flow_and_continues_it() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let client = Client::connect([&real.endpoint]).await.unwrap();
     let is_repaired = Arc::new(AtomicBool::new(false));
     let repaired = Arc::clone(&is_repaired);
@@ -80,7 +80,7 @@ async fn an_operator_sees_a_stuck_flow_and_continues_it() {
 
 #[tokio::test]
 async fn an_operator_learns_what_it_means_to_settle_a_step_and_does_it() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let client = Client::connect([&real.endpoint]).await.unwrap();
     let flows = Flows::new(&client).serve(TRIP, async |flow: Flow, _: u32| {
         let silent = |_| async { Err::<u32, _>(StepError::<String>::Retry("no answer".to_owned())) };
@@ -107,7 +107,7 @@ async fn an_operator_learns_what_it_means_to_settle_a_step_and_does_it() {
 
 #[tokio::test]
 async fn flows_are_started_found_and_cancelled_by_commands() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let client = Client::connect([&real.endpoint]).await.unwrap();
     let _flows = Flows::new(&client)
         .serve(TRIP, async |flow: Flow, count: u32| {
@@ -181,7 +181,7 @@ async fn a_function_that_blocks_its_thread_is_named_in_the_log() {
     // With only one dispatcher, tracing caches the interest of the thread that first reaches an event: another test's.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::default());
     let _logged = tracing::subscriber::set_default(subscriber);
-    let real = Real::start_with_history();
+    let real = Real::start();
     let client = Client::connect([&real.endpoint]).await.unwrap();
     let (_unblock, blocked) = mpsc::channel::<()>();
     let blocked = Arc::new(Mutex::new(blocked));
@@ -204,7 +204,7 @@ async fn a_function_that_blocks_its_thread_is_named_in_the_log() {
 /// The node and the caller run on the thread of the test. With the count 0 or 1, a step blocks its thread: at once, or after a request.
 #[tokio::test]
 async fn a_function_that_blocks_one_of_several_threads_holds_up_no_other_flow() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let threads = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let endpoint = real.endpoint.clone();
     let client = threads.spawn(async move { Client::connect([&endpoint]).await }).await.unwrap().unwrap();

@@ -1,5 +1,7 @@
 //! Commands for history, transactions and leases, over real UDP on loopback.
 
+use rpc_core::rpc::Services;
+use rpc_core::security::Security;
 use serde_json::{Value, json};
 
 use crate::support::command::{Real, ended};
@@ -14,7 +16,7 @@ async fn json_of(real: &Real, arguments: &[&str]) -> Value {
 
 #[tokio::test]
 async fn earlier_states_are_read_as_long_as_they_are_kept() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let first = json_of(&real, &["put", "a", "1"]).await["rev"].clone();
     for key in ["b", "c", "d"] {
         text_of(&real, &["put", key, "x"]).await;
@@ -48,25 +50,8 @@ async fn earlier_states_are_read_as_long_as_they_are_kept() {
 }
 
 #[tokio::test]
-async fn a_list_asks_only_once_for_one_revision_in_a_cluster_with_an_older_member() {
-    let real = Real::start_with_history();
-    real.table.lock().is_older = true;
-    let keys = ["a", "b", "c", "d", "e", "f", "g"];
-    for key in keys {
-        text_of(&real, &["put", key, "x"]).await;
-    }
-    let listed = text_of(&real, &["list", "--output", "json"]).await;
-    let listed: Vec<Value> = listed.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(listed.iter().map(|line| &line["key"]).eq(&keys));
-    assert!(listed.iter().all(|line| line["create_rev"].is_u64()), "{listed:?}");
-    // Four pages, of which only the second is requested twice.
-    assert_eq!(real.table.calls(1, "read"), 5);
-    assert_eq!(text_of(&real, &["list", "--count"]).await, "7\n");
-}
-
-#[tokio::test]
 async fn a_list_ends_with_one_sentence_when_its_revision_is_no_longer_kept() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for number in 0..1_000 {
         real.table.lock().keyspace.set(number, format!("{number:04}").into(), Some("x".into()), None);
     }
@@ -85,30 +70,18 @@ async fn a_list_ends_with_one_sentence_when_its_revision_is_no_longer_kept() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_is_read_as_before_and_refuses_the_rest() {
-    let real = Real::start();
-    text_of(&real, &["put", "a", "1"]).await;
-    let get = json_of(&real, &["get", "a"]).await;
-    assert!(get["mod_rev"].is_u64() && get.get("create_rev").is_none() && get.get("lease").is_none());
-    let watched = real.run(&["watch", "--after", "0", "--limit", "1", "-q"]).await;
-    assert_eq!((watched.code, watched.text()), (Some(0), "102\tput\ta\t1\n"));
-    for arguments in [
-        &["get", "a", "--rev", "1"][..],
-        &["history", "a"],
-        &["put", "a", "1", "--ttl", "30s"],
-        &["delete", "--prefix", "a"],
-        &["lease", "list"],
-        &["lock", "jobs"],
-    ] {
-        eprintln!("{arguments:?}");
-        real.run(arguments).await.says(7, "the node runs an older version");
+async fn a_peer_that_serves_no_store_is_refused_at_once() {
+    let real = Real::start_serving(Security::insecure(), |_| Services::default());
+    for arguments in
+        [&["get", "a"][..], &["list"], &["watch"], &["history", "a"], &["put", "a", "1"], &["member", "list"]]
+    {
+        real.run(arguments).await.says(7, "it is not a node of the store");
     }
-    assert_eq!(text_of(&real, &["get", "a"]).await, "1\n");
 }
 
 #[tokio::test]
 async fn changes_are_told_with_the_state_before_and_of_the_right_cluster() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     text_of(&real, &["put", "a", "1"]).await;
     text_of(&real, &["put", "a", "2"]).await;
     let watch = ["watch", "--after", "0", "--previous", "--limit", "2", "-q"];
@@ -126,7 +99,7 @@ async fn changes_are_told_with_the_state_before_and_of_the_right_cluster() {
 
 #[tokio::test]
 async fn a_watch_does_not_continue_in_another_cluster() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     text_of(&real, &["put", "a", "1"]).await;
     let child = real.begin(&["watch"]);
     // The second request names the cluster of the first answer.
@@ -140,7 +113,7 @@ async fn a_watch_does_not_continue_in_another_cluster() {
 
 #[tokio::test]
 async fn only_if_rev_is_a_condition_in_a_batch() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let a = json_of(&real, &["put", "a", "old"]).await["rev"].clone();
     let b = json_of(&real, &["put", "b", "old"]).await["rev"].clone();
     let table = [
@@ -161,7 +134,7 @@ async fn only_if_rev_is_a_condition_in_a_batch() {
 
 #[tokio::test]
 async fn a_key_with_a_time_to_live_ends_with_its_lease() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let put = json_of(&real, &["put", "a", "1", "--ttl", "30s"]).await;
     let lease = put["lease"].as_str().unwrap();
     assert_eq!(json_of(&real, &["get", "a"]).await["lease"], lease);
@@ -195,23 +168,15 @@ async fn a_key_with_a_time_to_live_ends_with_its_lease() {
 }
 
 #[tokio::test]
-async fn a_range_is_deleted_at_one_revision_if_the_cluster_can() {
+async fn a_range_is_deleted_at_one_revision() {
     let real = with_many_keys();
-    real.table.lock().keyspace.changed_max = None;
     let deleted = text_of(&real, &["delete", "--prefix", "k/"]).await;
     assert!(deleted.starts_with("4,100 keys deleted at revision "), "{deleted}");
 }
 
 #[tokio::test]
-async fn a_range_is_deleted_whole_or_not_at_all() {
-    let real = with_many_keys();
-    real.run(&["delete", "--prefix", "k/"]).await.says(7, "at most 4096 keys");
-    assert_eq!(real.table.keys().len(), 4_100);
-}
-
-#[tokio::test]
 async fn only_all_deletes_every_key() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     text_of(&real, &["put", "l", "x"]).await;
     let none = json_of(&real, &["delete", "--from", "a", "--to", "b"]).await;
     assert_eq!((&none["deleted"], &none["existed"]), (&json!(0), &json!(false)));
@@ -224,7 +189,7 @@ async fn only_all_deletes_every_key() {
 
 #[tokio::test]
 async fn a_lease_that_is_kept_ends_the_command_when_it_is_lost() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let lease = text_of(&real, &["lease", "grant", "3s"]).await;
     let lease = lease.trim_end();
     let child = real.begin(&["lease", "renew", lease, "--keep"]);
@@ -236,7 +201,7 @@ async fn a_lease_that_is_kept_ends_the_command_when_it_is_lost() {
 
 #[tokio::test]
 async fn a_transaction_performs_one_of_two_branches() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     text_of(&real, &["put", "a", "1"]).await;
     let text = r#"{"if":[{"key":"a","version":1}],"then":[{"get":"a"},{"put":"a","value":"2"}],
         "else":[{"get_prefix":"a"}]}"#;

@@ -8,13 +8,14 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kv_client::api::{
     BackupStatus, KvError, KvPast, PastKey, PastPage, PastReply, PastRequest, Point, VALUE_SIZE_MAX,
-    kv_past_services, kv_services, kv_store_services,
+    kv_past_services,
 };
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 
 use crate::support::command::{Ended, Real, ended, interrupted};
 use crate::support::import_commands::{env_file, set};
+use crate::support::played;
 use crate::support::played::Manner;
 
 fn values(real: &Real) -> BTreeMap<Bytes, Bytes> {
@@ -34,7 +35,7 @@ fn refused_export(ended: Ended, part: &str) {
 
 #[tokio::test]
 async fn import_writes_only_what_differs() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for key in ["app/a", "app/b", "app/bb", "app/bc", "app/bd"] {
         set(&real, key, Some(b"1"), None);
     }
@@ -55,7 +56,7 @@ async fn import_writes_only_what_differs() {
 
 #[tokio::test]
 async fn export_then_import_gives_the_same_bytes() {
-    let source = Real::start_with_history();
+    let source = Real::start();
     set(&source, "app/a/b", Some(b"\xff\0"), None);
     set(&source, "app/a/c", Some(b"=1+1\r\n"), None);
     set(&source, "app/d", Some(b""), None);
@@ -64,7 +65,7 @@ async fn export_then_import_gives_the_same_bytes() {
     for name in ["keys", "keys.yaml", "keys.csv", "files/"] {
         source.run(&["export", "app/", "--strip-prefix", "--file", &path(name)]).await.says(0, "");
         assert_eq!(fs::metadata(path(name)).unwrap().permissions().mode() & 0o077, 0);
-        let copy = Real::start_with_history();
+        let copy = Real::start();
         copy.run(&["import", &path(name), "--prefix", "app/"]).await.says(0, "");
         assert_eq!(values(&copy), values(&source), "{name}");
     }
@@ -77,7 +78,7 @@ async fn export_then_import_gives_the_same_bytes() {
 
 #[tokio::test]
 async fn the_largest_value_is_imported_and_reverted() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("large"), vec![7; VALUE_SIZE_MAX]).unwrap();
     real.run(&["import", folder.path().to_str().unwrap()]).await.says(0, "");
@@ -89,7 +90,7 @@ async fn the_largest_value_is_imported_and_reverted() {
 
 #[tokio::test]
 async fn no_lease_is_lost_silently() {
-    let source = Real::start_with_history();
+    let source = Real::start();
     set(&source, "lock", Some(b"x"), Some(0x1f));
     set(&source, "plain", Some(b"y"), None);
     refused_export(
@@ -100,7 +101,7 @@ async fn no_lease_is_lost_silently() {
     assert_eq!(skipped.text(), "key,value,kv_export\nplain,y,end\n");
     for arguments in [&["export"][..], &["export", "--format", "etcd"], &["list", "--output", "json"]] {
         let file = source.run(arguments).await.stdout;
-        let copy = Real::start_with_history();
+        let copy = Real::start();
         copy.run_with(&["import"], &file).await.says(2, "a lease would be lost");
         copy.run_with(&["import", "--leased", "skip"], &file).await.says(0, "");
         assert_eq!(copy.table.keys(), ["plain"]);
@@ -113,7 +114,7 @@ async fn no_lease_is_lost_silently() {
 
 #[tokio::test]
 async fn an_interrupted_export_leaves_the_old_file() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run_with(&["import"], env_file(5)).await.says(0, "");
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("keys");
@@ -129,7 +130,7 @@ async fn an_interrupted_export_leaves_the_old_file() {
 
 #[tokio::test]
 async fn revert_leaves_leases_and_later_changes_alone() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for key in ["a/changed", "a/deleted", "a/raced", "a/same", "b"] {
         set(&real, key, Some(b"old"), None);
     }
@@ -148,7 +149,6 @@ async fn revert_leaves_leases_and_later_changes_alone() {
     assert_eq!(dry.text(), lines);
     let unasked = real.run(&["revert", "a/", "--to", &good]).await;
     assert_eq!((unasked.code, unasked.text()), (Some(2), lines));
-    real.run(&["revert", "a/", "--to", "1s ago", "--yes"]).await.says(7, "pass a revision");
     let moving = real.run(&["revert", "a/", "--to", "1s ago", "--previewed", &seen, "--yes"]).await;
     moving.says(2, "--to must be the revision");
     assert_eq!(real.table.calls(1, "commit"), 0);
@@ -200,7 +200,7 @@ impl KvPast for Backup {
 async fn revert_reads_a_backup_at_a_time() {
     let real = Real::start_serving(Security::insecure(), |table| {
         let backup = kv_past_services(Arc::new(Backup { is_read: Mutex::new(false) }));
-        kv_services(table.node(1)).merge(kv_store_services(table.node(1))).merge(backup)
+        played::services(table, 1).merge(backup)
     });
     set(&real, "b", Some(b"new"), None);
     set(&real, "c", Some(b"new"), None);
@@ -212,7 +212,7 @@ async fn revert_reads_a_backup_at_a_time() {
 
 #[tokio::test]
 async fn import_makes_a_prefix_equal_to_its_input() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for key in ["app/gone", "app/same", "apple"] {
         set(&real, key, Some(b"1"), None);
     }
@@ -240,7 +240,7 @@ async fn import_makes_a_prefix_equal_to_its_input() {
 
 #[tokio::test]
 async fn import_does_not_delete_a_key_that_was_written_meanwhile() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for key in ["app/gone", "app/raced"] {
         set(&real, key, Some(b"old"), None);
     }
@@ -259,7 +259,7 @@ async fn import_does_not_delete_a_key_that_was_written_meanwhile() {
 
 #[tokio::test]
 async fn the_keys_of_locks_are_neither_changed_nor_copied() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "jobs/1f", Some(b"holder"), Some(0x1f));
     set(&real, "jobs/worker", Some(b"up"), Some(0x1f));
     let done = real.run_with(&["import", "--prefix", "jobs/", "--delete"], "1f=other\n").await;
@@ -268,7 +268,7 @@ async fn the_keys_of_locks_are_neither_changed_nor_copied() {
     let exports = [&["export"][..], &["export", "--format", "etcd"], &["export", "--leased", "permanent"]];
     for arguments in exports {
         let file = real.run(arguments).await.stdout;
-        let copy = Real::start_with_history();
+        let copy = Real::start();
         copy.run_with(&["import", "--leased", "permanent"], &file).await.says(0, "");
         assert_eq!(copy.table.keys(), ["jobs/worker"]);
     }
@@ -279,7 +279,7 @@ async fn the_keys_of_locks_are_neither_changed_nor_copied() {
 
 #[tokio::test]
 async fn an_empty_input_or_a_cut_pipe_writes_nothing() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let empty_answers = [r#"{"header":{"revision":3}}"#, r#"{"header":{"cluster_id":"7","revision":"3"}}"#];
     for input in ["", "\n", "# nothing\n", "{}", "[]", "key,value\n"].into_iter().chain(empty_answers) {
         real.run_with(&["import"], input).await.says(2, "it has no keys");
@@ -299,7 +299,7 @@ async fn an_empty_input_or_a_cut_pipe_writes_nothing() {
 
 #[tokio::test]
 async fn an_option_is_never_without_effect() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("a"), "1").unwrap();
     let path = folder.path().to_str().unwrap();
@@ -315,7 +315,7 @@ async fn an_option_is_never_without_effect() {
 
 #[tokio::test]
 async fn an_export_without_keys_replaces_no_file() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "app/worker", Some(b""), Some(1));
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("keys");
@@ -334,7 +334,7 @@ async fn an_export_without_keys_replaces_no_file() {
 async fn keys_with_a_ttl_cost_no_more_requests_than_others() {
     let mut calls = Vec::new();
     for has_leases in [false, true] {
-        let real = Real::start_with_history();
+        let real = Real::start();
         for index in 0..40 {
             set(&real, &format!("app/K{index:04}"), Some(b"old"), has_leases.then_some(index + 1));
         }
@@ -347,7 +347,7 @@ async fn keys_with_a_ttl_cost_no_more_requests_than_others() {
 
 #[tokio::test]
 async fn import_refuses_the_output_of_a_failed_export() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run_with(&["import"], env_file(5)).await.says(0, "");
     let mut outputs = vec![
         real.run(&["export", "--format", "unknown"]).await.stdout,
@@ -368,12 +368,12 @@ async fn import_refuses_the_output_of_a_failed_export() {
 
 #[tokio::test]
 async fn consuls_entry_for_a_folder_survives_a_new_prefix() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for (key, value) in [("qa/", ""), ("qa/db/", ""), ("qa/db/host", "db1")] {
         set(&real, key, Some(value.as_bytes()), None);
     }
     let stripped = real.run(&["export", "qa/", "--strip-prefix"]).await.stdout;
-    let copy = Real::start_with_history();
+    let copy = Real::start();
     copy.run_with(&["import", "--prefix", "test/"], &stripped).await.says(0, "");
     copy.run_with(&["import"], &stripped).await.says(0, "");
     assert_eq!(copy.table.keys(), ["db/", "db/host", "test/", "test/db/", "test/db/host"]);
@@ -385,7 +385,7 @@ async fn consuls_entry_for_a_folder_survives_a_new_prefix() {
 
 #[tokio::test]
 async fn a_shell_reads_exported_variables_exactly() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let value = b"it's \"$(exit 1)\" \\ !x\n\x01\n";
     set(&real, "app/db/host", Some(value), None);
     set(&real, "app/2nd-try", Some(b"$HOME; `exit 3`"), None);
@@ -417,7 +417,7 @@ async fn a_shell_reads_exported_variables_exactly() {
 
 #[tokio::test]
 async fn all_keys_are_reverted_only_by_name_and_without_the_records_of_flows() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let revision = set(&real, "flows/active/1", Some(b"step 1"), None);
     set(&real, "flows/active/1", Some(b"step 2"), None);
     set(&real, "new", Some(b"v"), None);
@@ -432,7 +432,7 @@ async fn all_keys_are_reverted_only_by_name_and_without_the_records_of_flows() {
 
 #[tokio::test]
 async fn an_input_without_data_deletes_nothing() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     set(&real, "app/port", Some(b"80"), None);
     set(&real, "app/report.last-run", Some(b"2027-01-01T00:00:00.000Z"), None);
     let sync = ["import", "--prefix", "app/", "--delete", "--leased", "skip"];

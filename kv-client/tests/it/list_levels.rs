@@ -9,7 +9,7 @@ async fn listed(real: &Real, arguments: &[&str]) -> String {
 
 #[tokio::test]
 async fn deeper_keys_appear_once_as_their_folder() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for key in ["c/a", "c/a.b", "c/a/", "c/a/x", "c/a/y/1", "c/a/y/2", "c/a0", "c/b:1", "c/b:2", "d/z"] {
         set(&real, key, Some(b"v"), None);
     }
@@ -30,7 +30,7 @@ async fn deeper_keys_appear_once_as_their_folder() {
 
 #[tokio::test]
 async fn the_keys_of_a_folder_are_not_read() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     for folder in ["a", "b", "c"] {
         for number in 0..2_500 {
             set(&real, &format!("{folder}/{number}"), Some(b""), None);

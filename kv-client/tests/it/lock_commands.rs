@@ -11,7 +11,7 @@ use crate::support::lock_commands::started;
 
 #[tokio::test]
 async fn a_command_runs_while_the_lock_is_held() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let script = "echo $KV_LOCK_KEY $KV_LOCK_TOKEN $KV_LOCK_LEASE; exit 7";
     let ran = real.run(&["lock", "jobs", "--", "sh", "-c", script]).await;
     assert_eq!((ran.code, &*ran.stderr), (Some(7), ""), "{ran:?}");
@@ -44,7 +44,7 @@ EOF"#;
 
 #[tokio::test]
 async fn with_no_wait_a_lock_that_is_held_ends_the_command() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let (holder, _) = started(&real, &["lock", "jobs", "--no-wait"]).await;
     let refused = real.run(&["lock", "jobs", "--no-wait", "--", "echo", "ran"]).await;
     refused.says(4, &format!("`jobs` is not acquired: held by process {} on ", holder.id().unwrap()));
@@ -59,7 +59,7 @@ const ONCE: [&str; 6] = ["lock", "jobs", "--once-per", "400d", "--no-wait", "--"
 
 #[tokio::test]
 async fn one_of_many_callers_runs_the_job_of_a_period() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let job = [&ONCE[..], &["sh", "-c", "echo ran; exit 7"]].concat();
     for _ in 0..2 {
         let mut codes = Vec::new();
@@ -86,7 +86,7 @@ async fn one_of_many_callers_runs_the_job_of_a_period() {
 
 #[tokio::test]
 async fn a_job_that_does_not_start_leaves_its_period_to_others() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run(&ONCE[..5]).await.says(2, "<COMMAND>");
     real.run(&[&ONCE[..], &["/does/not/exist"]].concat()).await.says(127, "cannot run");
     let job = [&ONCE[..], &["echo", "ran"]].concat();
@@ -98,7 +98,7 @@ async fn a_job_that_does_not_start_leaves_its_period_to_others() {
 
 #[tokio::test]
 async fn a_job_that_has_waited_into_a_later_period_does_not_run_again_in_it() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let (holder, _) = started(&real, &["lock", "jobs"]).await;
     let waiting = real.begin(&["lock", "jobs", "--once-per", "1s", "--", "echo", "ran"]);
     real.until(|table| table.keys().len() == 3).await;
@@ -116,7 +116,7 @@ async fn a_job_that_has_waited_into_a_later_period_does_not_run_again_in_it() {
 
 #[tokio::test]
 async fn a_signal_reaches_the_command_and_a_waiting_lock_leaves_nothing() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let script = "trap 'exit 9' INT; trap 'exit 8' TERM; echo ready; while :; do sleep 0.02; done";
     for (signal, code) in [("-INT", 9), ("-TERM", 8)] {
         let (child, _) = started(&real, &["lock", "jobs", "--", "sh", "-c", script]).await;
@@ -132,7 +132,7 @@ async fn a_signal_reaches_the_command_and_a_waiting_lock_leaves_nothing() {
 
 #[tokio::test]
 async fn with_nohup_a_lock_outlives_its_terminal() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     // As `nohup` does.
     let script = r#"trap '' HUP; exec "$0" lock jobs -- cat"#;
     let mut command = Command::new("sh");
@@ -154,7 +154,7 @@ async fn with_nohup_a_lock_outlives_its_terminal() {
 
 #[tokio::test]
 async fn a_candidate_leads_until_it_is_interrupted_or_its_lease_ends() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let elect = ["elect", "scheduler", "10.0.0.7:8080", "--output", "json"];
     let (leader, line) = started(&real, &elect).await;
     let line: serde_json::Value = serde_json::from_str(&line).unwrap();

@@ -29,7 +29,7 @@ async fn keys_and_values_do_not_control_a_terminal() {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;
 
-    let real = Real::start_with_history();
+    let real = Real::start();
     let (key, value) = ("k\x1b]0;title\x07", "\x1b[31mred\nsecond\tline\u{9b}2J");
     let lease = real.run(&["lease", "grant", "1m"]).await.text().trim().to_owned();
     assert_eq!(real.run(&["put", key, value, "--lease", &lease]).await.code, Some(0));
@@ -72,7 +72,7 @@ async fn code_without_reader(real: &Real, mut child: Child) -> Option<i32> {
 
 #[tokio::test]
 async fn a_command_that_waits_ends_with_its_reader() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let watch = real.begin(&["watch", "k"]);
     real.until_asked("changes").await;
     assert_eq!(code_without_reader(&real, watch).await, Some(0));

@@ -93,7 +93,7 @@ fn a_node_that_is_slow_but_alive_is_not_left_at_once() {
 fn a_write_stays_with_a_slow_node_that_reaches_a_quorum_and_leaves_one_that_does_not() {
     for reaches_quorum in [true, false] {
         let table = Table::new(11);
-        table.lock().reaches_quorum = Some(reaches_quorum);
+        table.lock().reaches_quorum = reaches_quorum;
         let (world, client) = cluster_of(&table, 11);
         world.run(async move {
             client.put("warm", "up").await.committed().unwrap();
@@ -110,7 +110,7 @@ fn a_write_stays_with_a_slow_node_that_reaches_a_quorum_and_leaves_one_that_does
 fn a_read_stays_for_half_of_its_time_with_a_slow_node_that_reaches_a_quorum() {
     for (reaches_quorum, patience_ms) in [(true, 2_500), (false, 1_000)] {
         let table = Table::new(24);
-        table.lock().reaches_quorum = Some(reaches_quorum);
+        table.lock().reaches_quorum = reaches_quorum;
         let (world, client) = cluster_of(&table, 24);
         let runtime = world.observer();
         world.run(async move {
@@ -129,7 +129,7 @@ fn a_read_stays_for_half_of_its_time_with_a_slow_node_that_reaches_a_quorum() {
 #[test]
 fn a_session_that_opens_slowly_is_asked_for_once_and_its_node_is_probed_now_and_then() {
     let table = Table::new(13);
-    table.lock().reaches_quorum = Some(true);
+    table.lock().reaches_quorum = true;
     let (world, client) = cluster_of(&table, 13);
     world.run(async move {
         table.set(1, Manner::Swallow);
@@ -158,7 +158,7 @@ fn a_request_that_waits_for_its_connection_is_moved_and_not_copied() {
 #[test]
 fn a_write_that_waited_in_vain_for_most_of_its_time_is_not_sent_again() {
     let table = Table::new(12);
-    table.lock().reaches_quorum = Some(true);
+    table.lock().reaches_quorum = true;
     let (world, client) = cluster_of(&table, 12);
     world.run(async move {
         client.put("warm", "up").await.committed().unwrap();

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use kv_client::UserKey;
 use kv_client::api::{
     Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion, AuthToken,
-    Credentials, KeyRange, KvAuth, KvError, Permission, kv_auth_services, kv_services,
+    Credentials, KeyRange, KvAuth, KvError, Permission, kv_auth_services,
 };
 use rpc_core::driver::key_file;
 use rpc_core::rpc::Ctx;
@@ -13,6 +13,7 @@ use rpc_core::security::{Security, SharedKey};
 use serde_json::json;
 
 use crate::support::command::{Real, ended};
+use crate::support::played;
 
 /// Node with the user `alice` and the role `r`. It keeps the changes that it gets.
 #[derive(Default)]
@@ -60,7 +61,7 @@ async fn users_and_roles_are_changed_as_typed() {
     let users = Arc::new(Users::default());
     let served = Arc::clone(&users);
     let real = Real::start_serving(Security::insecure(), |table| {
-        kv_services(table.node(1)).merge(kv_auth_services(served))
+        played::services(table, 1).merge(kv_auth_services(served))
     });
     let name = |name: &str| name.to_owned();
     let add =
@@ -114,7 +115,7 @@ async fn users_and_roles_are_changed_as_typed() {
 #[tokio::test]
 async fn users_and_roles_are_printed() {
     let real = Real::start_serving(Security::insecure(), |table| {
-        kv_services(table.node(1)).merge(kv_auth_services(Arc::new(Users::default())))
+        played::services(table, 1).merge(kv_auth_services(Arc::new(Users::default())))
     });
     let table: [(&[&str], &str); 5] = [
         (&["user", "list"], "alice\nroot\n"),
@@ -150,7 +151,7 @@ async fn a_new_key_is_written_and_registered() {
     let served = Arc::clone(&users);
     let security = Security::shared_key(key).accept_clients(|_| true);
     let real =
-        Real::start_serving(security, |table| kv_services(table.node(1)).merge(kv_auth_services(served)));
+        Real::start_serving(security, |table| played::services(table, 1).merge(kv_auth_services(served)));
     let mut add = real.command(&["user", "add", "alice", "--key-file", &cluster]);
     let added = ended(add.current_dir(folder.path()).output().await.unwrap());
     assert_eq!(
@@ -188,9 +189,9 @@ async fn a_new_key_is_written_and_registered() {
 
 #[tokio::test]
 async fn wait_reads_no_key_and_repeats_no_denial() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     assert_eq!(real.run(&["wait"]).await.code, Some(0));
-    real.table.set(1, crate::support::played::Manner::Refuse(AuthError::PermissionDenied.into()));
+    real.table.set(1, played::Manner::Refuse(AuthError::PermissionDenied.into()));
     real.run(&["wait"]).await.says(7, "permission denied");
     assert_eq!((real.table.calls(1, "leases"), real.table.calls(1, "get")), (2, 0));
 }

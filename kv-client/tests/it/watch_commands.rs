@@ -15,7 +15,7 @@ async fn revision(real: &Real) -> u64 {
 
 #[tokio::test]
 async fn a_command_gets_each_change_as_data() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let first = revision(&real).await;
     let key = "a/$(echo key); '";
     let value = "`echo value` \"$HOME\"";
@@ -49,7 +49,7 @@ async fn a_command_gets_each_change_as_data() {
 
 #[tokio::test]
 async fn one_key_is_watched_from_its_present_value_on() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let first = write(&real, &["put", "app.toml", "old"]).await;
     real.run(&["put", "app.toml.bak", "backup"]).await;
     let script = "echo $KV_WATCH_REV $KV_WATCH_KEY $KV_WATCH_VALUE";
@@ -68,7 +68,7 @@ async fn one_key_is_watched_from_its_present_value_on() {
 
 #[tokio::test]
 async fn bytes_that_fit_into_no_variable_still_reach_the_command() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let after = revision(&real).await.to_string();
     real.run_with(&["put", "large", "-"], vec![b'x'; 200_000]).await;
     real.run_with(&["batch"], r#"{"op":"put","key":"z\u0000","value":"1\u00002"}"#).await;
@@ -82,7 +82,7 @@ async fn bytes_that_fit_into_no_variable_still_reach_the_command() {
 
 #[tokio::test]
 async fn a_signal_ends_the_command_and_the_watch_says_where_to_continue() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let first = revision(&real).await;
     let quick = write(&real, &["put", "quick", "v"]).await;
     for key in ["slow", "never"] {
@@ -100,7 +100,7 @@ async fn a_signal_ends_the_command_and_the_watch_says_where_to_continue() {
 
 #[tokio::test]
 async fn a_prefix_is_written_in_the_same_ways_everywhere() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let first = revision(&real).await;
     let put = write(&real, &["put", "--", "--a/1", "v"]).await;
     let after = first.to_string();
@@ -116,7 +116,7 @@ async fn a_prefix_is_written_in_the_same_ways_everywhere() {
 
 #[tokio::test]
 async fn a_burst_runs_the_command_once_with_its_last_change() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let after = revision(&real).await.to_string();
     let watch = real.begin(&["watch", "--after", &after, "--limit", "3", "--debounce", "1h", "--", "cat"]);
     for value in ["1", "2", "3"] {
@@ -128,7 +128,7 @@ async fn a_burst_runs_the_command_once_with_its_last_change() {
 
 #[tokio::test]
 async fn a_change_during_a_debounced_run_leads_to_another_run() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.run(&["put", "k", "before"]).await;
     let script = r#"echo $KV_WATCH_VALUE; "$0" put k during >/dev/null"#;
     let watch = ["watch", "k", "--initial", "--limit", "2", "--debounce", "20ms", "--", "sh", "-c", script];

@@ -66,27 +66,25 @@ async fn bench_has_connections_of_its_own_watches_and_a_rate() {
 }
 
 #[tokio::test]
-async fn a_large_batch_commits_puts_together_if_the_cluster_can_and_answers_each() {
+async fn a_large_batch_commits_puts_together_and_answers_each() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("batch");
     let put = |n: usize| format!("{{\"op\":\"put\",\"key\":\"k{n}\",\"value\":\"v{n}\"}}\n");
     std::fs::write(&file, (0..2_000).map(put).collect::<String>()).unwrap();
-    // The first node has the requests of 0.1.0 only.
-    for (real, commits) in [(Real::start(), 0), (Real::start_with_history(), 20)] {
-        real.run(&["put", "k7", "before"]).await;
-        let batch = real.run(&["batch", file.to_str().unwrap()]).await;
-        assert_eq!((batch.code, batch.text().lines().count()), (Some(0), 2_000), "{}", batch.stderr);
-        for (number, line) in batch.text().lines().enumerate() {
-            let answer: serde_json::Value = serde_json::from_str(line).unwrap();
-            assert_eq!(
-                (&answer["outcome"], &answer["existed"]),
-                (&"committed".into(), &(number == 7).into()),
-                "{line}"
-            );
-        }
-        assert_eq!(real.run(&["list", "--count"]).await.text(), "2000\n");
-        assert_eq!(real.table.calls(1, "commit"), commits);
+    let real = Real::start();
+    real.run(&["put", "k7", "before"]).await;
+    let batch = real.run(&["batch", file.to_str().unwrap()]).await;
+    assert_eq!((batch.code, batch.text().lines().count()), (Some(0), 2_000), "{}", batch.stderr);
+    for (number, line) in batch.text().lines().enumerate() {
+        let answer: serde_json::Value = serde_json::from_str(line).unwrap();
+        assert_eq!(
+            (&answer["outcome"], &answer["existed"]),
+            (&"committed".into(), &(number == 7).into()),
+            "{line}"
+        );
     }
+    assert_eq!(real.run(&["list", "--count"]).await.text(), "2000\n");
+    assert_eq!(real.table.calls(1, "commit"), 20);
 }
 
 #[tokio::test]

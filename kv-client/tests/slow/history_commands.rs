@@ -30,7 +30,7 @@ async fn a_transaction_prints_all_that_it_has_read() {
 
 #[tokio::test]
 async fn the_new_writes_have_tokens_too() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token").display().to_string();
     let saved = ["--token-file", &file];

@@ -14,7 +14,7 @@ async fn an_import_that_ends_early_tells_each_outcome_and_can_be_repeated() {
     let path = path.to_str().unwrap();
     let numbers = "of 1,200 keys, 128 committed, 48 not committed, 1,024 unknown";
 
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.table.set(1, Manner::SwallowSecond("commit"));
     let child = real.begin(&["import", path]);
     real.until(|table| table.calls(1, "commit") >= 9).await;
@@ -24,14 +24,14 @@ async fn an_import_that_ends_early_tells_each_outcome_and_can_be_repeated() {
     real.table.heal();
     assert!(real.run(&["import", path]).await.text().contains("1,072 created, 128 unchanged"));
 
-    let real = Real::start_with_history();
+    let real = Real::start();
     real.table.set(1, Manner::SwallowSecond("commit"));
     real.run(&["import", path, "--timeout", "2s"]).await.says(6, numbers);
 }
 
 #[tokio::test]
 async fn a_continued_revert_spares_later_writes_and_is_undone_whole() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let good = set(&real, "other", Some(b""), None);
     set(&real, "a/done", Some(b"bad"), None);
     // The node counts this commit, and swallows the next one.

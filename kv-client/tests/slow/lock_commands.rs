@@ -10,7 +10,7 @@ use crate::support::played::Manner;
 
 #[tokio::test]
 async fn a_lock_waits_and_tells_for_which_process() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let (first, line) = started(&real, &["lock", "jobs"]).await;
     assert!(line.starts_with("locked with the key jobs/"), "{line}");
     let late = real.run(&["lock", "jobs", "--timeout", "3s"]).await;
@@ -31,7 +31,7 @@ async fn a_lock_waits_and_tells_for_which_process() {
 
 #[tokio::test]
 async fn a_waiting_lock_reports_nodes_that_do_not_answer() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let (_holder, _) = started(&real, &["lock", "jobs"]).await;
     let next = real.begin(&["lock", "jobs", "--ttl", "1h"]);
     real.until(|table| table.keys().len() == 2).await;
@@ -42,7 +42,7 @@ async fn a_waiting_lock_reports_nodes_that_do_not_answer() {
 
 #[tokio::test]
 async fn the_whole_command_is_ended_before_its_lease() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     // Both processes ignore SIGTERM.
     let script = "trap '' TERM; (while :; do sleep 0.02; done) & echo $$,$!; wait";
     let (child, processes) = started(&real, &["lock", "jobs", "--ttl", "3s", "--", "sh", "-c", script]).await;

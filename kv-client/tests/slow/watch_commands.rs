@@ -9,7 +9,7 @@ use crate::support::lock_commands::started;
 
 #[tokio::test]
 async fn a_steady_stream_does_not_postpone_the_command_for_ever() {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let client = Client::connect([&real.endpoint]).await.unwrap();
     let stream = async {
         loop {

@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use kv_client::Token;
-use kv_client::api::{kv_learners_services, kv_services, kv_sessions_services, kv_store_services};
+use kv_client::api::{kv_learners_services, kv_past_services};
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
@@ -15,7 +15,7 @@ use rpc_core::security::Security;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
-use crate::support::played::Table;
+use crate::support::played::{Table, services};
 
 /// Simulated node on a real socket.
 pub(crate) struct Real {
@@ -31,22 +31,13 @@ impl Real {
     }
 
     pub(crate) fn start_with(security: Security) -> Self {
-        Self::start_serving(security, |table| {
-            kv_services(table.node(1)).merge(kv_sessions_services(table.node(1)))
-        })
-    }
-
-    /// Starts a node with history, transactions and leases.
-    pub(crate) fn start_with_history() -> Self {
-        Self::start_serving(Security::insecure(), |table| {
-            kv_services(table.node(1)).merge(kv_store_services(table.node(1)))
-        })
+        Self::start_serving(security, |table| services(table, 1).merge(kv_past_services(table.node(1))))
     }
 
     /// Starts a node that reports a member that receives the state.
     pub(crate) fn start_with_learners() -> Self {
         Self::start_serving(Security::insecure(), |table| {
-            kv_services(table.node(1)).merge(kv_learners_services(table.node(1)))
+            services(table, 1).merge(kv_learners_services(table.node(1)))
         })
     }
 

@@ -9,15 +9,14 @@ pub(crate) async fn text_of(real: &Real, arguments: &[&str]) -> String {
     ended.text().to_owned()
 }
 
-/// Starts a node with 4,100 keys below `k/`, which is more than its transactions change.
+/// Starts a node with 4,100 keys below `k/`.
 pub(crate) fn with_many_keys() -> Real {
-    let real = Real::start_with_history();
+    let real = Real::start();
     let mut state = real.table.lock();
     for number in 0..4_100 {
         state.keyspace.set(number, format!("k/{number:04}").into(), Some("x".into()), None);
     }
     state.revision = 4_100;
-    state.keyspace.changed_max = Some(4_096);
     drop(state);
     real
 }

@@ -28,8 +28,6 @@ pub(crate) struct Keyspace {
     granted: u64,
     /// Oldest revision whose state can be read.
     pub(crate) oldest: u64,
-    /// Maximum number of keys that a transaction changes, as before format level 7.
-    pub(crate) changed_max: Option<usize>,
 }
 
 /// Time of a lease.
@@ -132,13 +130,7 @@ impl Keyspace {
             run.granted = Some(lease);
         }
         let lease = run.granted;
-        let branch = self.branch(&mut run, transaction).and_then(|branch| match self.changed_max {
-            Some(max) if self.history.len() - changes > max => {
-                Err(format!("a transaction changes at most {max} keys, and a lease has at most as many"))
-            }
-            _ => Ok(branch),
-        });
-        match branch {
+        match self.branch(&mut run, transaction) {
             Ok(branch) => {
                 let revision = if self.history.len() > changes { seen + 1 } else { seen };
                 CommitReply::Committed(Performed { revision, seen, branch, lease })

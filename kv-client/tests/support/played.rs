@@ -10,18 +10,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     Age, ChangeError, Changed, CloseRequest, CommitReply, Connection, Connections, ConnectionsRequest,
-    EndSessions, Entry, Expect, FaultsReply, FaultsRequest, GetReply, GetRequest, Health, Hint, KeyChange,
-    Kv, KvError, KvLearners, KvQuorum, KvSessions, Learner, Learners, ListedSession, Member, MemberChange,
-    OpenRequest, Opened, PROTOCOL, RangeReply, RangeRequest, ResolveRequest, Resolved, Role, SESSIONS_MAX,
+    EndSessions, Expect, FaultsReply, FaultsRequest, FollowOrder, FollowStatus, GetReply, GetRequest, Health,
+    Hint, InspectRequest, Inspected, Kv, KvError, KvFollow, KvLearners, KvQuorum, KvRoster, KvSessions,
+    Learner, Learners, ListedSession, Member, MemberChange, OpenRequest, Opened, PROTOCOL, RangeReply,
+    RangeRequest, ResolveRequest, Resolved, Role, Roster, RosterChange, RosterError, SESSIONS_MAX,
     SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
-    SnapshotProgress, Status, TraceRequest, TraceSpan, TraceStep, Traced, Txn, Unknowable, Version,
-    Versioned, WatchReply, WatchRequest, WriteAnswer, WriteOp, WriteReply, WriteRequest, kv_quorum_services,
-    kv_services, kv_store_services,
+    SnapshotProgress, Status, TraceRequest, TraceSpan, TraceStep, Traced, Unknowable, Version, Versioned,
+    WatchReply, WatchRequest, WriteAnswer, WriteOp, WriteReply, WriteRequest, kv_audit_services,
+    kv_follow_services, kv_quorum_services, kv_roster_services, kv_services, kv_sessions_services,
+    kv_store_services,
 };
 use kv_client::{Client, Endpoint};
 use rpc_core::peer::Peer;
 use rpc_core::random::SeededRandom;
-use rpc_core::rpc::{Ctx, Never};
+use rpc_core::rpc::{Ctx, Never, Services};
 use rpc_core::runtime::Runtime;
 use rpc_core::sim::World;
 use tokio::sync::Notify;
@@ -48,8 +50,6 @@ pub(crate) struct State {
     pub(crate) keyspace: Keyspace,
     /// Answers to transactions, by session and sequence.
     pub(crate) answers: BTreeMap<(u64, u64), CommitReply>,
-    /// Refuses reads of earlier states, as long as a member of the cluster runs an older version.
-    pub(crate) is_older: bool,
     /// Key that the client may neither read nor watch.
     pub(crate) hidden: Option<Bytes>,
     /// Number of requests that were denied for it.
@@ -60,9 +60,8 @@ pub(crate) struct State {
     pub(crate) manners: BTreeMap<usize, Manner>,
     /// Leader that the nodes name in their answers, as if they had forwarded the request to it.
     pub(crate) leader: Option<Hint>,
-    /// Answer to the request whether a node reaches a quorum. `None` simulates earlier versions, which do not
-    /// support it.
-    pub(crate) reaches_quorum: Option<bool>,
+    /// Answer to the request whether a node reaches a quorum.
+    pub(crate) reaches_quorum: bool,
     /// Trace, node and method of all traced requests.
     pub(crate) traced: Vec<(u128, usize, &'static str)>,
     /// Number of requests that each node received, by method.
@@ -117,13 +116,12 @@ impl Table {
             nonces: BTreeMap::new(),
             keyspace: Keyspace::default(),
             answers: BTreeMap::new(),
-            is_older: false,
             hidden: None,
             denied: 0,
             applied: BTreeMap::new(),
             manners: BTreeMap::new(),
             leader: None,
-            reaches_quorum: None,
+            reaches_quorum: false,
             traced: Vec::new(),
             calls: BTreeMap::new(),
             random: SeededRandom::new(seed),
@@ -237,34 +235,28 @@ impl State {
 
     pub(crate) fn apply(&mut self, op: &WriteOp) -> WriteReply {
         let revision = self.revision;
-        let is_txn = matches!(op, WriteOp::Txn(_));
-        let Txn { conditions, changes } = match op.clone() {
-            WriteOp::Put { key, value } => Txn::default().put(key, value),
-            WriteOp::Delete { key } => Txn::default().delete(key),
-            WriteOp::Cas { key, expect, value } => Txn::default().when(key.clone(), expect).put(key, value),
-            WriteOp::Txn(txn) => txn,
+        let (key, value) = match op.clone() {
+            WriteOp::Put { key, value } => (key, Some(value)),
+            WriteOp::Delete { key } => (key, None),
+            WriteOp::Cas { key, expect, value } => {
+                let item = self.keyspace.present.get(&key);
+                let mod_revision = item.map(|item| item.modified);
+                let holds = match expect {
+                    Expect::Absent => item.is_none(),
+                    Expect::Revision(expected) => mod_revision == Some(expected),
+                    Expect::Value(expected) => item.is_some_and(|item| item.value == Some(expected)),
+                };
+                if !holds {
+                    return WriteReply::ConditionFailed { revision, mod_revision, number: None };
+                }
+                (key, Some(value))
+            }
+            WriteOp::Txn(_) => unreachable!("the client sends transactions with `kv.commit`"),
         };
-        for (number, (key, expect)) in (1..).zip(conditions) {
-            let item = self.keyspace.present.get(&key);
-            let mod_revision = item.map(|item| item.modified);
-            let holds = match expect {
-                Expect::Absent => item.is_none(),
-                Expect::Revision(expected) => mod_revision == Some(expected),
-                Expect::Value(expected) => item.is_some_and(|item| item.value == Some(expected)),
-            };
-            if !holds {
-                let number = is_txn.then_some(number);
-                return WriteReply::ConditionFailed { revision, mod_revision, number };
-            }
+        if let Some(value) = &value {
+            *self.applied.entry(value.clone()).or_default() += 1;
         }
-        let mut existed = false;
-        for (key, value) in changes {
-            if let Some(value) = &value {
-                *self.applied.entry(value.clone()).or_default() += 1;
-            }
-            existed |= self.keyspace.set(revision, key, value, None);
-        }
-        WriteReply::Committed { revision, existed }
+        WriteReply::Committed { revision, existed: self.keyspace.set(revision, key, value, None) }
     }
 
     /// Stores the outcome of a transaction, so that it can be resolved.
@@ -297,32 +289,6 @@ impl State {
         let item = self.keyspace.present.get(key).cloned();
         let value = item.and_then(|item| Some(Versioned { value: item.value?, mod_revision: item.modified }));
         GetReply { value, revision: self.revision, age: Age::Linearizable, leader: self.leader.clone() }
-    }
-
-    /// Returns the existing keys that were written after a revision, without waiting.
-    pub(crate) fn watch(&self, request: &WatchRequest) -> WatchReply {
-        let items = self.keyspace.present.values().cloned();
-        let mut changes: Vec<_> = items
-            .filter(|item| request.keys.contains(&item.key) && item.modified > request.after)
-            .map(|item| KeyChange { key: item.key, value: item.value, revision: item.modified })
-            .collect();
-        changes.sort_by_key(|change| change.revision);
-        WatchReply { changes, revision: self.revision }
-    }
-
-    /// Returns a page of at most two keys.
-    pub(crate) fn range(&self, request: &RangeRequest) -> RangeReply {
-        let items = self.keyspace.present.values().cloned();
-        let mut items = items.filter(|item| request.keys.contains(&item.key));
-        let entries = items.by_ref().take(request.limit.min(2) as usize).map(|item| Entry {
-            key: item.key,
-            value: item.value.filter(|_| request.values),
-            mod_revision: item.modified,
-        });
-        let entries = entries.collect();
-        let next = items.next().map(|item| item.key);
-        let (age, leader) = (Age::Linearizable, self.leader.clone());
-        RangeReply { entries, next, revision: self.revision, age, leader }
     }
 }
 
@@ -439,12 +405,12 @@ impl Kv for Node {
         self.meet(&ctx, "get", |state| Ok(state.get(&request.key))).await
     }
 
-    async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
-        self.meet(&ctx, "range", |state| Ok(state.range(&request))).await
+    async fn range(&self, _: Ctx, _: RangeRequest) -> Result<RangeReply, KvError> {
+        unreachable!("the client reads ranges with `kv.read`")
     }
 
-    async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
-        self.meet(&ctx, "watch", |state| Ok(state.watch(&request))).await
+    async fn watch(&self, _: Ctx, _: WatchRequest) -> Result<WatchReply, KvError> {
+        unreachable!("the client watches with `kv.changes`")
     }
 
     async fn status(&self, _: Ctx) -> Result<Status, Never> {
@@ -598,8 +564,48 @@ impl KvSessions for Node {
 
 impl KvQuorum for Node {
     async fn reaches_quorum(&self, _: Ctx) -> Result<bool, Never> {
-        Ok(self.table.lock().reaches_quorum == Some(true))
+        Ok(self.table.lock().reaches_quorum)
     }
+}
+
+impl KvRoster for Node {
+    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
+        let status = self.status(ctx).await.unwrap();
+        Ok(status.roster())
+    }
+
+    async fn roster_change(&self, _: Ctx, _: RosterChange) -> Result<Changed, RosterError> {
+        Err(not_simulated().into())
+    }
+}
+
+/// The cluster follows no other.
+impl KvFollow for Node {
+    async fn follow_status(&self, _: Ctx, _: bool) -> Result<FollowStatus, KvError> {
+        Ok(FollowStatus::default())
+    }
+
+    async fn follow_order(&self, _: Ctx, _: FollowOrder) -> Result<FollowStatus, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn follow_inspect(&self, _: Ctx, _: InspectRequest) -> Result<Inspected, KvError> {
+        Err(not_simulated())
+    }
+}
+
+pub(crate) fn not_simulated() -> KvError {
+    KvError::Denied { reason: "the request is not simulated".to_owned() }
+}
+
+/// Returns the services of node `index`, except those that tests replace with their own.
+pub(crate) fn services(table: &Table, index: usize) -> Services {
+    kv_services(table.node(index))
+        .merge(kv_store_services(table.node(index)))
+        .merge(kv_sessions_services(table.node(index)))
+        .merge(kv_audit_services(table.node(index)))
+        .merge(kv_roster_services(table.node(index)))
+        .merge(kv_follow_services(table.node(index)))
 }
 
 /// Returns the address of node `index` in a simulated world.
@@ -611,10 +617,7 @@ pub(crate) fn address(index: usize) -> SocketAddr {
 pub(crate) fn start(world: &World, table: &Table, index: usize) {
     let runtime = world.start(index as u64);
     let socket = world.bind(index as u64, address(index));
-    let mut services = kv_services(table.node(index)).merge(kv_store_services(table.node(index)));
-    if table.lock().reaches_quorum.is_some() {
-        services = services.merge(kv_quorum_services(table.node(index)));
-    }
+    let services = services(table, index).merge(kv_quorum_services(table.node(index)));
     Peer::builder(runtime).services(services).start_insecure(socket).unwrap();
 }
 

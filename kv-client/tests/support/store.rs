@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use kv_client::api::{
-    At, ChangesReply, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, KvError, KvStore,
-    LeasesReply, LeasesRequest, Performed, ReadReply, ReadRequest, RenewRequest, Renewed, Terms,
-    VersionsReply, VersionsRequest, WriteReply,
+    At, AuditReply, AuditRequest, BackupStatus, ChangesReply, ChangesRequest, CommitAnswer, CommitReply,
+    CommitRequest, Consistency, HistoryReply, Item, KeyRange, KvAudit, KvError, KvPast, KvStore, LeasesReply,
+    LeasesRequest, PastKey, PastPage, PastReply, PastRequest, Performed, Point, ReadReply, ReadRequest,
+    RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest, Wanted, WriteReply,
 };
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 
-use crate::support::played::{Node, State};
+use crate::support::played::{Node, State, not_simulated};
 
 /// Maximum number of entries in an answer.
 const PAGE: usize = 2;
@@ -73,9 +74,6 @@ impl KvStore for Node {
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
         self.serve(&ctx, "read", |state, _| {
             state.check_read(&request.keys)?;
-            if state.is_older && request.at.is_some() {
-                return Err(KvError::Denied { reason: "a member runs an older version".to_owned() });
-            }
             let reply = state.keyspace.read(state.present(), PAGE, &request)?;
             Ok(ReadReply { leader: state.leader.clone(), ..reply })
         })
@@ -120,5 +118,43 @@ impl KvStore for Node {
     async fn leases(&self, ctx: Ctx, request: LeasesRequest) -> Result<LeasesReply, KvError> {
         let work = |state: &mut State, now| Ok(state.keyspace.leases(now, state.present(), PAGE, &request));
         self.serve(&ctx, "leases", work).await
+    }
+}
+
+impl KvAudit for Node {
+    async fn audit(&self, _: Ctx, _: AuditRequest) -> Result<AuditReply, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
+        let versions = self.versions(ctx, request).await?;
+        Ok(HistoryReply { writers: vec![None; versions.versions.len()], versions })
+    }
+}
+
+/// The node has a history, but no backups.
+impl KvPast for Node {
+    async fn backup_status(&self, _: Ctx) -> Result<Option<BackupStatus>, KvError> {
+        Ok(None)
+    }
+
+    async fn past_keys(&self, ctx: Ctx, request: PastRequest) -> Result<PastReply, KvError> {
+        let Point::Revision(revision) = request.point else { return Err(not_simulated()) };
+        let all = KeyRange::of_prefix(request.prefix);
+        let read = ReadRequest {
+            keys: KeyRange { from: all.from.max(request.from), to: all.to },
+            at: Some(At { cluster: None, revision }),
+            limit: u32::MAX,
+            what: Wanted::Values,
+            consistency: Consistency::Linearizable,
+        };
+        let page = self.read(ctx, read).await?;
+        let past_key = |Item { key, value, lease, .. }| PastKey {
+            key,
+            value: value.unwrap_or_default(),
+            lease: lease.unwrap_or(0),
+        };
+        let keys = page.items.into_iter().map(past_key).collect();
+        Ok(PastReply::Page(PastPage { revision, is_from_backup: false, keys, next: page.next }))
     }
 }

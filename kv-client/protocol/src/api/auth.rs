@@ -109,7 +109,7 @@ impl Login {
     }
 }
 
-/// Service for users and roles, below `kv` beside [`super::Kv`]. Nodes of earlier versions do not have it.
+/// Service for users and roles, below `kv` beside [`super::Kv`].
 #[rpc_core::service(name = "kv")]
 pub trait KvAuth {
     /// Returns users, roles, or whether authentication is on.

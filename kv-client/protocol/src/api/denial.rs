@@ -23,8 +23,6 @@ pub enum Denial<'a> {
     TooManyKeys,
     /// The client's key belongs to no user.
     UnknownKey,
-    /// The node does not have the method.
-    OlderNode,
     /// The source of a standby is silent at its UDP port.
     SilentSource,
     /// The token of the write was used for a different write, so that no attempt of this one has an effect.
@@ -42,8 +40,8 @@ impl<'a> Denial<'a> {
     pub const TOO_MANY_KEYS: &'static str = "a transaction changes at most";
     /// Sentence of [`Denial::UnknownKey`].
     pub const UNKNOWN_KEY: &'static str = "the key belongs to no user";
-    /// Sentence of [`Denial::OlderNode`].
-    pub const OLDER_NODE: &'static str = "the node runs an older version, which does not have this request";
+    /// Sentence for a peer that lacks the method of a request.
+    pub const NO_METHOD: &'static str = "the peer does not serve this request: it is not a node of the store, or its version is not supported";
     /// Sentence of [`Denial::TokenUsed`].
     pub const TOKEN_USED: &'static str = "the token belongs to a different write";
     /// Beginning of [`Denial::Increment`].
@@ -94,7 +92,6 @@ impl<'a> Denial<'a> {
         match reason {
             Self::UNKNOWN_KEY => Self::UnknownKey,
             Self::TOKEN_USED => Self::TokenUsed,
-            Self::OLDER_NODE => Self::OlderNode,
             _ if reason.starts_with(Self::TOO_MANY_KEYS) => Self::TooManyKeys,
             _ if reason.starts_with(Self::INCREMENT) => Self::Increment,
             _ if reason.contains(Self::SILENT_SOURCE) => Self::SilentSource,

@@ -8,7 +8,7 @@ use super::{
     TtlEventsReply, TtlEventsRequest, WaitReply, WaitRequest,
 };
 
-/// Further methods below `kv`. A node of an earlier version answers `MethodNotFound` to those that it lacks.
+/// Further methods below `kv`.
 ///
 /// **This trait is open to additions**, so only `kv-server` may implement it. The other traits are closed, because other
 /// programs implement them.
@@ -18,11 +18,11 @@ pub trait KvExtensions {
     #[rpc(idempotent)]
     async fn changes_part(&self, ctx: Ctx, request: PartRequest) -> Result<PartReply, KvError>;
 
-    /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments. Needs format level 9.
+    /// As [`KvStore::commit`](crate::api::KvStore::commit), with increments.
     #[rpc(idempotent)]
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError>;
 
-    /// As [`KvExtensions::increment`], with bounds or a time to live. These need format level 10.
+    /// As [`KvExtensions::increment`], with bounds or a time to live.
     #[rpc(idempotent)]
     async fn increment_with(
         &self,

@@ -4,30 +4,20 @@ use std::time::Duration;
 
 use super::watcher::{Cursor, LongPoll, Watcher};
 use crate::api::{
-    At, AuditRequest, AuditedChange, HistoryReply, KeyRange, KvAuditClient, KvError, VersionsRequest,
-    check_key,
+    At, AuditRequest, AuditedChange, HistoryReply, KeyRange, KvAuditClient, VersionsRequest, check_key,
 };
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::Kind;
 
 impl Client {
-    /// Returns the kept versions of a key with their writers, newest first. Nodes of earlier versions know no
-    /// writers.
+    /// Returns the kept versions of a key with their writers, newest first.
     ///
     /// # Errors
     /// Fails if the read was not served in time.
     pub async fn history(&self, request: VersionsRequest) -> Result<HistoryReply, Refusal> {
         check_key(&request.key)?;
-        match self.ask(Kind::Question, |node: &KvAuditClient| node.history(request.clone())).await {
-            // An older node does not have this request.
-            Err(Refusal::Node(error @ KvError::Denied { .. })) if error.auth_error().is_none() => {
-                let versions = self.versions(request).await?;
-                let writers = vec![None; versions.versions.len()];
-                Ok(HistoryReply { versions, writers })
-            }
-            reply => reply,
-        }
+        self.ask(Kind::Question, |node: &KvAuditClient| node.history(request.clone())).await
     }
 
     /// Follows the changes of `keys` after a revision with their writers, and without their values.

@@ -1,6 +1,6 @@
-//! Conditional updates, which keep the lease of their key.
+//! Operations of [`WriteOp`] that travel as transactions of `kv.commit`.
 //!
-//! `kv.write` detaches each key that it puts from its lease. So an update travels as a transaction of `kv.commit`.
+//! These are those with several keys, and conditional updates: `kv.write` detaches each key that it puts from its lease.
 
 use bytes::Bytes;
 
@@ -8,22 +8,16 @@ use super::store::CommitOutcome;
 use crate::api::{Attach, Condition, Expect, Operation, Relation, Test, Transaction, Txn, WriteOp};
 use crate::outcome::Outcome;
 
-/// Returns the transaction with the effect of `op`, if `op` updates a key on a condition about it.
-pub(super) fn keeping_leases(op: &WriteOp) -> Option<Transaction> {
+/// Returns the transaction with the effect of `op`, or `None` if `op` is sent as it is.
+pub(super) fn as_transaction(op: &WriteOp) -> Option<Transaction> {
     match op {
         WriteOp::Put { .. } | WriteOp::Delete { .. } | WriteOp::Cas { expect: Expect::Absent, .. } => None,
         WriteOp::Cas { key, expect, value } => {
             let put = Operation::put_with(key.clone(), value.clone(), Attach::Keep);
             Some(Transaction::default().when(condition(key.clone(), expect.clone())).then(put))
         }
-        WriteOp::Txn(txn) => is_update(txn).then(|| transaction_of(txn)),
+        WriteOp::Txn(txn) => Some(transaction_of(txn)),
     }
-}
-
-/// Returns whether a transaction puts a key that one of its conditions expects to exist.
-fn is_update(txn: &Txn) -> bool {
-    let is_put = |key: &Bytes| txn.changes.iter().any(|(changed, value)| changed == key && value.is_some());
-    txn.conditions.iter().any(|(key, expect)| *expect != Expect::Absent && is_put(key))
 }
 
 fn transaction_of(txn: &Txn) -> Transaction {
@@ -44,7 +38,7 @@ fn transaction_of(txn: &Txn) -> Transaction {
     transaction
 }
 
-/// Converts the outcome of [`keeping_leases`] to that of `op`.
+/// Converts the outcome of [`as_transaction`] to that of `op`.
 pub(super) fn outcome_of(op: &WriteOp, outcome: CommitOutcome) -> Outcome {
     match outcome {
         CommitOutcome::Committed(performed) => {

@@ -1,13 +1,11 @@
 //! Revisions with more changes than an answer may have.
 //!
-//! A node refuses a watch at such a revision as compacted, which earlier clients understand. This client then asks for the
-//! revision in parts, and that request is refused only if changes are really missing.
+//! A node refuses a watch at such a revision as compacted. The client then asks for the revision in parts,
+//! and that request is refused only if changes are really missing.
 
 use std::mem;
 
-use crate::api::{
-    At, Change, ChangesReply, ChangesRequest, Denial, KvError, KvExtensionsClient, PartRequest,
-};
+use crate::api::{At, Change, ChangesReply, ChangesRequest, KvError, KvExtensionsClient, PartRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::Kind;
@@ -34,10 +32,7 @@ impl LargeRevision {
         let next = self.next.get_or_insert(PartRequest { keys, after, offset: 0, previous });
         loop {
             let ask = |node: &KvExtensionsClient| node.changes_part(next.clone());
-            let part = match client.ask(Kind::Question, ask).await {
-                Err(error) if error.denial() == Some(Denial::OlderNode) => return Err(refusal),
-                part => part?,
-            };
+            let part = client.ask(Kind::Question, ask).await?;
             self.changes.extend(part.changes);
             if part.offset == 0 {
                 let Self { changes, .. } = mem::take(self);

@@ -99,8 +99,7 @@ impl Client {
     /// Returns a page of the keys of a lease.
     ///
     /// # Errors
-    /// Fails if the read was not served in time, and with [`KvError::Denied`] at nodes of earlier versions, where
-    /// [`Client::leases`] has all keys.
+    /// Fails if the read was not served in time.
     pub async fn lease_keys(&self, request: LeaseKeysRequest) -> Result<LeaseKeysReply, Refusal> {
         self.ask(Kind::Question, |node: &KvLeaseKeysClient| node.lease_keys(request.clone())).await
     }

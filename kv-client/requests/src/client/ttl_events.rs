@@ -9,7 +9,7 @@ impl Client {
     /// Returns whether a change removed its key because the key's lease expired. A delete or a revoked lease gives
     /// false. For a removal, this takes one request.
     ///
-    /// Returns `None` if the cluster cannot tell: it runs an earlier version, or the change has left its history.
+    /// Returns `None` if the cluster cannot tell, because the change has left its history.
     ///
     /// # Errors
     /// Fails if no node answered in time.
@@ -39,7 +39,7 @@ impl Client {
             {
                 Ok(reply) if reply.events.len() == part.len() => events.extend(reply.events),
                 Err(refusal) if !refusal.is_final() => return Err(refusal),
-                // The answer is malformed, or the node will never give one, as in earlier versions.
+                // The answer is malformed, or the node will never give one.
                 Ok(_) | Err(_) => break,
             }
         }

@@ -28,9 +28,6 @@ const WOKEN_MAX: usize = 512;
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time after which a set that was refused tries to grow again.
 const LIMIT_TIME: Duration = Duration::from_secs(60);
-/// Number of times in a row that a set may be lost before it is complete. A node of version 0.1.3 drops a set that is too
-/// large, and the retry only learns that it is gone.
-const LOSSES_MAX: u32 = 2;
 
 type SetKey = (Login, Duration);
 
@@ -181,7 +178,6 @@ impl Client {
     async fn serve_set(self, shared: Arc<Shared>) {
         let runtime = self.runtime();
         let mut pauses = BACKOFF;
-        let mut losses = 0;
         lock(&shared.set).reopen(runtime.random_u64());
         while let Some(request) = self.next_request(&shared) {
             let reply = tokio::select! {
@@ -191,21 +187,16 @@ impl Client {
             };
             match reply {
                 Ok(Some(reply)) => {
-                    let mut set = lock(&shared.set);
-                    set.note_reply(&request, &reply);
-                    if set.is_complete() {
-                        losses = 0;
-                    }
+                    lock(&shared.set).note_reply(&request, &reply);
                     continue;
                 }
                 // The request went to another node, or this one has restarted.
-                Ok(None) if losses < LOSSES_MAX => losses += 1,
-                Ok(None) => self.limit_set(&mut lock(&shared.set), &request),
-                Err(refusal) if lacks_sets(&refusal) && !request.added.is_empty() => {
+                Ok(None) => {}
+                Err(refusal) if lacks_room(&refusal) && !request.added.is_empty() => {
                     self.limit_set(&mut lock(&shared.set), &request);
                     continue;
                 }
-                Err(refusal) if lacks_sets(&refusal) => lock(&shared.set).wake_all(&Ok(())),
+                Err(refusal) if lacks_room(&refusal) => lock(&shared.set).wake_all(&Ok(())),
                 Err(refusal) => lock(&shared.set).wake_all(&Err(refusal)),
             }
             lock(&shared.set).reopen(runtime.random_u64());
@@ -239,8 +230,7 @@ impl Shared {
 }
 
 /// Returns whether long polls may work although the set was refused.
-fn lacks_sets(refusal: &Refusal) -> bool {
-    // The set is full, or an earlier release lacks the method, and denies unknown ones to users.
+fn lacks_room(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::Node(KvError::Denied { .. } | KvError::Busy { .. }))
 }
 

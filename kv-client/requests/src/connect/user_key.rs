@@ -9,7 +9,7 @@
 //! <64 hex digits>             public key of the cluster
 //! ```
 //! The last two are computed from the cluster's key, which cannot be computed from them. While the cluster has two
-//! keys, the last three lines follow once more for the new one. Earlier versions ignore them.
+//! keys, the last three lines follow once more for the new one.
 
 use std::fmt::Write;
 use std::str::{FromStr, Lines};

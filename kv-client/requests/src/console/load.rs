@@ -9,7 +9,7 @@ use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
 
 pub use self::verdict::{Cause, Diagnosis};
-use crate::api::{ClientLoad, KvError, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, Roster};
+use crate::api::{ClientLoad, Denial, KvError, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, Roster};
 use crate::console::survey::{Description, names};
 
 /// Maximum number of clients, and of prefixes, in a report.
@@ -65,9 +65,7 @@ impl ClusterLoad {
         let reason = match answer {
             Ok(member) => return self.members.push(member),
             Err(CallError::Method(error)) => error.to_string(),
-            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-                "it runs an earlier version".to_owned()
-            }
+            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Denial::NO_METHOD.to_owned(),
             Err(CallError::Rpc(_)) => "no answer".to_owned(),
         };
         self.missing.push(Missing { address, reason });

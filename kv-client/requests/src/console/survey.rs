@@ -126,7 +126,7 @@ impl<'a> Survey<'a> {
             return Verdict { health: Health::Healthy, reason };
         }
         // A quorum may answer heartbeats, and still store no entries.
-        let commits = leader.committed.unwrap_or_default() >= self.due_index(leader);
+        let commits = leader.committed.unwrap_or_default() >= due_index(leader);
         Verdict {
             health: if commits { Health::Degraded } else { Health::NoQuorum },
             reason: problems.join("; "),
@@ -157,20 +157,11 @@ impl<'a> Survey<'a> {
             return Some(format!("does not answer the leader{}", cause.unwrap_or_default()));
         }
         let stored = voter.matched.unwrap_or_default();
-        if stored < self.due_index(leader) {
+        if stored < due_index(leader) {
             let last = leader.last_log.unwrap_or_default();
             return Some(format!("does not keep up: it has stored the log up to {stored} of {last}"));
         }
         own.filter(|status| !status.ready).map(|status| format!("is not ready: {}", why_not_ready(status)))
-    }
-
-    /// Returns the index that every voter should have stored. A leader of an earlier version does not report it, but its
-    /// followers may.
-    fn due_index(&self, leader: &Status) -> u64 {
-        let followers =
-            self.statuses().filter(|status| (status.cluster, status.term) == (leader.cluster, leader.term));
-        let of_followers = followers.filter_map(|status| counter(status, DUE_INDEX)).max();
-        counter(leader, DUE_INDEX).or(of_followers).unwrap_or_default()
     }
 
     /// Returns a sentence for each voter that could not ask another one for its vote.
@@ -281,6 +272,11 @@ pub enum Health {
     Degraded,
     /// The cluster commits nothing.
     NoQuorum,
+}
+
+/// Returns the log index that every voter should have stored.
+fn due_index(leader: &Status) -> u64 {
+    counter(leader, DUE_INDEX).unwrap_or_default()
 }
 
 /// Returns a counter of a status, if the node reports it.

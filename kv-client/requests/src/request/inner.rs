@@ -256,7 +256,6 @@ impl Inner {
             // The node is busy, and its last answer is still valid; or it has failed, which the other probe
             // detects.
             Err(CallError::Rpc(error)) if error.code == Code::Timeout => return,
-            // Servers of earlier versions do not support this request.
             Err(_) => false,
         };
         self.router().set_reaches_quorum(address, reaches_quorum);

@@ -6,12 +6,13 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures_util::{StreamExt as _, stream};
 use kv_client::Client;
-use kv_client::api::{Consistency, KeyRange, RangeRequest};
+use kv_client::api::{Consistency, KeyRange};
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 
 use super::run::Run;
 use crate::cli::common::context::Context;
+use crate::cli::common::read;
 
 /// Connections of a run. The first one is that of the command itself.
 pub(super) struct Connections {
@@ -51,17 +52,14 @@ impl Connections {
 
     /// Keeps the connections from number `busy` on open. They have nothing else to do, so they send a request
     /// from time to time.
-    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(super) fn keep_open(&self, run: &Arc<Run>, busy: u32) {
         for number in busy as usize..self.count() {
             let (run, client) = (Arc::clone(run), self.client(number).clone());
             run.runtime.clone().spawn("bench idle connection", async move {
                 while run.pause_until(run.runtime.now() + IDLE_TIME).await {
                     let keys = KeyRange { from: "bench/".into(), to: Some("bench/".into()) };
-                    let nothing =
-                        RangeRequest { keys, limit: 0, values: false, consistency: Consistency::Stale };
                     // Only sending the request matters, not its answer.
-                    let _ = client.range(nothing).await;
+                    let _ = read::revision(&client, keys, Consistency::Stale).await;
                 }
             });
         }

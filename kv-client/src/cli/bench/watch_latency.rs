@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use kv_client::api::{Consistency, KeyRange, KvError, RangeRequest, WatchRequest};
+use kv_client::api::{At, Consistency, KeyRange, KvError};
 use kv_client::{Client, Reason, Refusal};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 use super::connections::Connections;
 use super::run::Run;
 use super::tally::{latencies, record};
+use crate::cli::common::read;
 
 /// Watches of a run. Watch `i` follows key `i`. If there are more watches than keys, they continue with the
 /// first key.
@@ -47,9 +48,8 @@ struct State {
 }
 
 impl WatchLatency {
-    /// Starts the watches, and waits until each has received its first answer. Returns `None` if there are
+    /// Starts the watches, and waits until the node of each has answered a request. Returns `None` if there are
     /// none.
-    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(super) async fn start(
         run: &Arc<Run>,
         connections: &Connections,
@@ -59,22 +59,16 @@ impl WatchLatency {
             return Ok(None);
         }
         let watch_latency = Arc::new(Self::new(watches.into(), run.keys));
-        let range = RangeRequest {
-            keys: KeyRange { from: run.key(0), to: Some(run.key(0)) },
-            limit: 0,
-            values: false,
-            consistency: Consistency::Linearizable,
-        };
-        let after = connections.client(0).range(range).await?.revision;
+        let no_keys = KeyRange { from: run.key(0), to: Some(run.key(0)) };
+        let after = read::revision(connections.client(0), no_keys, Consistency::Linearizable).await?;
         let begun: Vec<_> = (0..watches)
             .map(|number| {
                 let client = connections.client(number as usize).clone();
                 let key = run.key(u64::from(number) % watch_latency.keys);
                 let keys = KeyRange { to: Some([&key[..], b"\0"].concat().into()), from: key };
-                let at_once = WatchRequest { keys: keys.clone(), after, wait_ms: 0 };
                 let (watch_latency, run) = (Arc::clone(&watch_latency), Arc::clone(run));
                 run.runtime.clone().spawn("bench watch", async move {
-                    let begun = client.changes(at_once).await;
+                    let begun = read::revision(&client, keys.clone(), Consistency::Stale).await;
                     run.runtime.spawn("bench watch", {
                         let run = Arc::clone(&run);
                         async move { watch_latency.follow(&run, &client, keys, after).await }
@@ -123,9 +117,8 @@ impl WatchLatency {
     }
 
     /// Follows one range of keys until the process ends, or the watch is denied.
-    #[expect(deprecated, reason = "every version of the server has this request")]
-    async fn follow(&self, run: &Run, client: &Client, keys: KeyRange, after: u64) {
-        let watch_after = |after| client.watch(keys.clone(), after).outage_timeout(client.timeout());
+    async fn follow(&self, run: &Run, client: &Client, keys: KeyRange, after: At) {
+        let watch_after = |after| client.follow(keys.clone(), after, false).outage_timeout(client.timeout());
         let mut watch = watch_after(after);
         loop {
             match watch.next().await {
@@ -141,9 +134,9 @@ impl WatchLatency {
                     return;
                 }
                 Err(refusal) => {
-                    if let Refusal::Node(KvError::Compacted { after }) = &refusal {
+                    if let Refusal::Node(KvError::Compacted { after: revision }) = refusal {
                         // Changes that the node no longer has remain missing.
-                        watch = watch_after(*after);
+                        watch = watch_after(At { revision, ..after });
                     }
                     self.state().failure = Some(Reason::Refused(refusal));
                     run.runtime.sleep(RETRY_PAUSE).await;

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use kv_client::Refusal;
 use kv_client::api::{
-    Connection, Connections as Listed, ConnectionsRequest, EndSessions, KvError, KvSessionsClient,
+    Connection, Connections as Listed, ConnectionsRequest, Denial, EndSessions, KvError, KvSessionsClient,
     ListedSession, SESSIONS_LISTED_MAX, SessionTable, SessionsEnded, SessionsRequest,
 };
 use rpc_core::rpc::{CallError, Code};
@@ -60,7 +60,7 @@ struct ListedObject {
     /// With the field names of the wire, which are as fixed as those of the JSON.
     connections: Vec<Connection>,
     ended: u64,
-    sessions: Option<TableObject>,
+    sessions: TableObject,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,8 +75,7 @@ struct TableObject {
 struct Answers {
     listed: Listed,
     ended: SessionsEnded,
-    /// `None` if the node has an earlier version that does not support the request.
-    table: Option<SessionTable>,
+    table: SessionTable,
 }
 
 impl Admin {
@@ -109,8 +108,7 @@ impl Sessions {
         let failed = |error: CallError<KvError>| match error {
             CallError::Method(error) => context.refused(&endpoint, &Refusal::Node(error)),
             CallError::Rpc(error) if error.code == Code::MethodNotFound => {
-                let why = format!("{endpoint} runs a version that cannot end sessions: update it");
-                context.fail(Exit::NotApplied, "unsupported", why)
+                context.refused(&endpoint, &KvError::Denied { reason: Denial::NO_METHOD.to_owned() }.into())
             }
             CallError::Rpc(_) => unreachable(format!("{endpoint} did not answer within {timeout:?}")),
         };
@@ -126,10 +124,8 @@ impl Sessions {
         let listing = with_quorum.filter(|_| self.close.is_none()).unwrap_or(address);
         let listed = context.client.node(listing).connections(request).deadline(deadline).await;
         let listed = listed.map_err(failed)?;
-        let table = match node.sessions(SessionsRequest { count: self.limit }).deadline(deadline).await {
-            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => None,
-            table => Some(table.map_err(failed)?),
-        };
+        let table =
+            node.sessions(SessionsRequest { count: self.limit }).deadline(deadline).await.map_err(failed)?;
         Ok(Answers { listed, ended, table })
     }
 
@@ -141,7 +137,7 @@ impl Sessions {
                 closed,
                 connections,
                 ended: ended.ended,
-                sessions: table.map(table_object),
+                sessions: table_object(table),
             }),
             Format::Simple if context.quiet => Ok(()),
             Format::Simple => {
@@ -153,7 +149,7 @@ impl Sessions {
                     let noun = if ended.ended == 1 { "session" } else { "sessions" };
                     lines.push(format!("\nended {} {noun}", HumanCount(ended.ended)));
                 }
-                lines.extend(table.iter().flat_map(table_lines));
+                lines.extend(table_lines(&table));
                 print_line(&lines.join("\n"))
             }
         };

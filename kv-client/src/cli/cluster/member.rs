@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Endpoint;
-use kv_client::api::{ChangeError, KvError, MemberChange, Roster, RosterChange, RosterError, peer_address};
+use kv_client::api::{
+    ChangeError, Denial, KvError, MemberChange, Roster, RosterChange, RosterError, peer_address,
+};
 use kv_client::shell::quote;
 use rpc_core::rpc::{CallError, CallOutcome, Code};
 use serde::Serialize;
@@ -275,7 +277,7 @@ fn fail(context: &Context, error: &CallError<ChangeError>, roster: &Roster) -> E
             )
         }
         _ if exit == Exit::Denied && matches!(error, CallError::Rpc(_)) => {
-            "not changed: the node runs an older version, which does not have this command".to_owned()
+            format!("not changed: {}", Denial::NO_METHOD)
         }
         _ if !context.is_answered() => context.silence(),
         CallError::Method(ChangeError::StillAlive { id }) => format!(

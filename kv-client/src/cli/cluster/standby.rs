@@ -262,9 +262,7 @@ fn refusal_of(name: &str, error: CallError<KvError>) -> Refusal {
     let denied = |reason: &str| KvError::Denied { reason: reason.to_owned() }.into();
     match error {
         CallError::Method(error) => error.into(),
-        CallError::Rpc(error) if error.code == Code::MethodNotFound => {
-            denied("a node runs an earlier version, which cannot follow: update all members")
-        }
+        CallError::Rpc(error) if error.code == Code::MethodNotFound => denied(Denial::NO_METHOD),
         CallError::Rpc(error) if error.code == Code::Unauthorized => denied(Denial::UNKNOWN_KEY),
         CallError::Rpc(error) => Refusal::Unreachable { detail: format!("{name}: {error}") },
     }

@@ -660,7 +660,7 @@ mod tests {
     #[test]
     fn the_history_reaches_as_far_back_as_the_leader_says() {
         let mut nodes = [asked(1, Role::Follower, 2, &[1, 2]), asked(2, Role::Leader, 2, &[1, 2])];
-        assert_eq!(history(&nodes), None, "earlier versions do not tell it");
+        assert_eq!(history(&nodes), None, "no node reports it");
         for (rev, since_ms, expected) in [
             (1, 0, "history since revision 1"),
             (7, 1_500, "history since revision 7, 1970-01-01T00:00:01.500Z"),
@@ -680,7 +680,7 @@ mod tests {
     #[test]
     fn the_format_level_is_shown_with_all_that_holds_it() {
         let mut nodes: Vec<_> = (1..=4).map(|id| asked(id, Role::Follower, 2, &[1, 2, 3, 4])).collect();
-        assert_eq!(format_level(&nodes), None, "earlier versions do not tell it");
+        assert_eq!(format_level(&nodes), None, "no node reports it");
         let updated =
             |level| [("format_level", level), ("format_level_supported", 7), ("format_level_max", 6)];
         set_counters(&mut nodes[1], &updated(6));

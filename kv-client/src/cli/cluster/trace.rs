@@ -55,7 +55,7 @@ impl Trace {
     }
 }
 
-/// Adds the times of append, majority and apply to the proposals that a node has answered. An earlier version has none.
+/// Adds the times of append, majority and apply to the proposals that a node has answered.
 async fn add_splits(
     context: &Context,
     timeout: Duration,

@@ -77,14 +77,7 @@ async fn ready(context: &Context) -> Exit {
 /// Returns the present revision, by a linearizable read that needs no right to any key.
 async fn read_revision(client: &Client) -> Result<u64, Refusal> {
     let request = LeasesRequest { from: 0, limit: 1, keys: false, consistency: Consistency::Linearizable };
-    match client.leases(request).await {
-        Err(Refusal::Node(error)) if Standby::of(&error).is_some() => Err(error.into()),
-        // A version without leases has no users either.
-        Err(refusal @ Refusal::Node(KvError::Denied { .. })) if !refusal.is_denial() => {
-            Ok(client.get(KEY).await?.revision)
-        }
-        reply => Ok(reply?.at.revision),
-    }
+    Ok(client.leases(request).await?.at.revision)
 }
 
 /// Returns whether a node refuses clients without a key. It still tells its status.
@@ -109,5 +102,3 @@ async fn status_revision(context: &Context) -> Result<u64, Refusal> {
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// Time limit per attempt.
 const TRY: Duration = Duration::from_secs(1);
-/// Key to read in clusters of older versions. It need not exist.
-const KEY: &[u8] = b"ready";

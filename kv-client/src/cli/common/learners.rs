@@ -16,7 +16,7 @@ use crate::cli::Format;
 use crate::cli::io::output::note;
 
 /// Requests the progress of members that receive the state from these nodes in turn. Returns `None` if there
-/// is no leader that reports it. Leaders of earlier versions do not.
+/// is no leader that reports it.
 pub(crate) async fn learners<'a>(
     context: &Context,
     nodes: impl IntoIterator<Item = &'a str>,

@@ -19,17 +19,10 @@ use crate::cli::io::output::note;
 pub(super) struct Overwrites(Mutex<Vec<ChangeId>>);
 
 impl Overwrites {
-    /// Records the puts of a write.
+    /// Records a write of one key, if it is a put.
     pub(super) fn add_write(&self, op: &WriteOp, outcome: &Outcome) {
-        let &Outcome::Committed { revision, existed: true } = outcome else { return };
-        match op {
-            WriteOp::Put { key, .. } => self.add(key, revision),
-            WriteOp::Delete { .. } | WriteOp::Cas { .. } => {}
-            WriteOp::Txn(txn) => {
-                for (key, _) in txn.changes.iter().filter(|(_, value)| value.is_some()) {
-                    self.add(key, revision);
-                }
-            }
+        if let (WriteOp::Put { key, .. }, &Outcome::Committed { revision, existed: true }) = (op, outcome) {
+            self.add(key, revision);
         }
     }
 

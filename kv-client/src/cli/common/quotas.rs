@@ -12,7 +12,7 @@ use super::nodes;
 /// Use in percent above which a line is a warning. The alert `KvQuotaAlmostFull` has the same limit.
 const WARNING_PERCENT: u64 = 80;
 
-/// Returns the quotas of a node; `None` if it runs an earlier version or does not answer.
+/// Returns the quotas of a node; `None` if it does not answer.
 pub(crate) async fn ask(
     context: &Context,
     node: Option<&str>,

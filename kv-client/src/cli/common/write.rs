@@ -18,7 +18,7 @@ use crate::cli::{Exit, Format};
 /// Content of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
-    /// Operation that all versions have.
+    /// Put, delete or compare-and-set of one key.
     Op(WriteOp),
     Transaction(Transaction),
     /// Transaction whose new lease belongs to its key.

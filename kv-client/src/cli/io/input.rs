@@ -79,9 +79,11 @@ pub(crate) fn duration(text: &str) -> anyhow::Result<Duration> {
     Ok(settings_file::timeout(text)?)
 }
 
+const TTL_FORM: &str = "must be a number with s, m or h, or whole days, as in 30s, 1h30m or 7d";
+
 /// Reads the time to live of a lease.
 pub(crate) fn ttl(text: &str) -> anyhow::Result<Duration> {
-    let ttl_ms = milliseconds(any_duration(text)?);
+    let ttl_ms = milliseconds(period::duration(text).context(TTL_FORM)?);
     if !(TTL_MS_MIN..=TTL_MS_MAX).contains(&ttl_ms) {
         bail!("must be 1s to 400d");
     }
@@ -233,7 +235,7 @@ mod tests {
             assert_eq!(ttl(text).unwrap_err().to_string(), "must be 1s to 400d", "{text}");
         }
         for text in ["", "s", "-1s", "5y", "99999999999999999999s", "9999999999999999999d"] {
-            assert_eq!(ttl(text).unwrap_err().to_string(), format!("must be {}", period::FORM), "{text}");
+            assert_eq!(ttl(text).unwrap_err().to_string(), TTL_FORM, "{text}");
         }
     }
 

@@ -232,7 +232,7 @@ async fn run_group(group: Vec<Request>, context: &Context) -> Vec<Answer> {
             transaction.then(Operation::put(key.clone(), value.clone()))
         });
         match write::execute(|| Ok(transaction), TraceFlag::default(), context).await {
-            // A cluster with an older version has no such transactions.
+            // The refusal may concern only one of the keys, so each put is sent alone.
             Ok((WriteResult { outcome: Outcome::NotCommitted(Reason::Refused(refusal)), .. }, _))
                 if refusal.is_final() => {}
             Ok((ended, _)) => {
@@ -336,7 +336,7 @@ impl Request {
 async fn get(key: &Bytes, context: &Context) -> Answer {
     match read::key(&context.client, key, None, Consistency::Linearizable).await {
         Ok(page) => {
-            let line = json(&GetObject::new(key, &page, page.reply.items.first(), None));
+            let line = json(&GetObject::new(key, &page, page.items.first(), None));
             Answer { exit: Exit::Done, line, is_settled: true }
         }
         Err(refusal) => {

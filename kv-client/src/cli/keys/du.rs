@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{KvError, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::api::{QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 use kv_client::{size, terminal};
 use serde::Serialize;
 
@@ -59,10 +59,6 @@ impl Du {
         let separator = self.separator.filter(|separator| *separator != b'/');
         let request = SpaceRequest { prefix, limit: self.limit as u32, separator };
         let reply = match context.client.space(request).await {
-            Ok(reply) if reply.separator != separator => {
-                let reason = "the node is too old for --separator: upgrade it first".to_owned();
-                return context.refused("cannot count", &KvError::Denied { reason }.into());
-            }
             Ok(reply) => reply,
             Err(refusal) => return context.refused("cannot count", &refusal),
         };

@@ -5,13 +5,13 @@ use std::str;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use kv_client::api::{Age, Consistency, Item};
+use kv_client::api::{Age, Consistency, Item, ReadReply};
 use kv_client::terminal;
 use serde::Serialize;
 
 use crate::cli::common::context::{Context, Followed};
 use crate::cli::common::earlier::Earlier;
-use crate::cli::common::read::{self, Metadata, Page};
+use crate::cli::common::read::{self, Metadata};
 use crate::cli::io::input;
 use crate::cli::io::output::{base64, note, print, print_json, print_raw};
 use crate::cli::io::trace_id::{TraceFlag, id_text};
@@ -52,15 +52,11 @@ impl Get {
 
         let Followed { client, trace } = context.followed(self.trace);
         let (key, at, consistency) = (input::bytes(self.key), self.earlier.at(), self.consistency.into());
-        let page = match (at, context.format) {
-            (None, Format::Simple) => read::key_without_metadata(&client, &key, consistency).await,
-            _ => read::key(&client, &key, at, consistency).await,
-        };
-        let page = match page {
+        let page = match read::key(&client, &key, at, consistency).await {
             Ok(page) => page,
             Err(refusal) => return read::refused(context, "cannot read", at, &refusal),
         };
-        let item = page.reply.items.first();
+        let item = page.items.first();
         let exit = if item.is_some() { Exit::Done } else { Exit::NotFound };
         let printed = match context.format {
             Format::Json => print_json(&GetObject::new(&key, &page, item, trace)),
@@ -88,11 +84,11 @@ pub(crate) fn tell_age(age: Age) {
     }
 }
 
-fn tell(key: &Bytes, page: &Page, raw: bool, quiet: bool) -> Result<(), Exit> {
+fn tell(key: &Bytes, page: &ReadReply, raw: bool, quiet: bool) -> Result<(), Exit> {
     if !quiet {
-        tell_age(page.reply.age);
+        tell_age(page.age);
     }
-    match page.reply.items.first().and_then(|item| item.value.as_ref()) {
+    match page.items.first().and_then(|item| item.value.as_ref()) {
         Some(value) => {
             if raw {
                 return print_raw(value);
@@ -152,9 +148,8 @@ pub(crate) struct GetObject<'a> {
     pair: PairObject<'a>,
     rev: u64,
     mod_rev: Option<u64>,
-    /// `None` if the cluster runs an older version.
     #[serde(flatten)]
-    metadata: Option<Metadata>,
+    metadata: Metadata,
     consistency: &'static str,
     /// Maximum age of the answer; null if it is linearizable or the age is unbounded.
     age_ms: Option<u64>,
@@ -165,15 +160,15 @@ pub(crate) struct GetObject<'a> {
 
 impl<'a> GetObject<'a> {
     /// Returns the JSON of one key of a page; `item` is `None` if the key does not exist.
-    pub(crate) fn new(key: &'a [u8], page: &Page, item: Option<&'a Item>, trace: Option<u128>) -> Self {
+    pub(crate) fn new(key: &'a [u8], page: &ReadReply, item: Option<&'a Item>, trace: Option<u128>) -> Self {
         Self {
             found: item.is_some(),
             pair: PairObject::new(key, item.and_then(|item| item.value.as_ref())),
-            rev: page.reply.revision,
+            rev: page.revision,
             mod_rev: item.map(|item| item.modified),
-            metadata: page.has_metadata.then(|| Metadata::new(item)),
-            consistency: if page.reply.age == Age::Linearizable { "linearizable" } else { "stale" },
-            age_ms: match page.reply.age {
+            metadata: Metadata::new(item),
+            consistency: if page.age == Age::Linearizable { "linearizable" } else { "stale" },
+            age_ms: match page.age {
                 Age::AtMostMs(ms) => Some(ms),
                 Age::Linearizable | Age::Unbounded => None,
             },
@@ -191,19 +186,20 @@ fn text_or_base64(bytes: &[u8]) -> (Option<&str>, Option<String>) {
 
 #[cfg(test)]
 mod tests {
-    use kv_client::api::{Entry, RangeReply, ReadReply};
-
     use super::*;
 
-    /// Returns the JSON of a read from a cluster of an older version.
     fn json(key: &'static [u8], value: Option<&'static [u8]>, age: Age) -> String {
-        let entry = value.map(|value| Entry { key: key.into(), value: Some(value.into()), mod_revision: 5 });
-        let entries = entry.into_iter().collect();
-        text(key, &RangeReply { entries, next: None, revision: 9, age, leader: None }.into())
-    }
-
-    fn text(key: &[u8], page: &Page) -> String {
-        serde_json::to_string(&GetObject::new(key, page, page.reply.items.first(), None)).unwrap()
+        let item = value.map(|value| Item {
+            key: key.into(),
+            value: Some(value.into()),
+            created: 3,
+            modified: 5,
+            version: 2,
+            lease: Some(0x1f),
+        });
+        let page =
+            ReadReply { items: Vec::new(), count: 0, next: None, revision: 9, cluster: 1, age, leader: None };
+        serde_json::to_string(&GetObject::new(key, &page, item.as_ref(), None)).unwrap()
     }
 
     #[test]
@@ -211,43 +207,22 @@ mod tests {
         assert_eq!(
             json(b"k", Some(b"v"), Age::Linearizable),
             concat!(
-                r#"{"found":true,"key":"k","value":"v","rev":9,"mod_rev":5,"#,
-                r#""consistency":"linearizable","age_ms":null}"#
+                r#"{"found":true,"key":"k","value":"v","rev":9,"mod_rev":5,"create_rev":3,"version":2,"#,
+                r#""lease":"1f","consistency":"linearizable","age_ms":null}"#
             )
         );
         assert_eq!(
             json(b"\xff", Some(b"\xff\xef"), Age::AtMostMs(30)),
             concat!(
-                r#"{"found":true,"key_b64":"/w==","value_b64":"/+8=","rev":9,"mod_rev":5,"#,
-                r#""consistency":"stale","age_ms":30}"#
+                r#"{"found":true,"key_b64":"/w==","value_b64":"/+8=","rev":9,"mod_rev":5,"create_rev":3,"#,
+                r#""version":2,"lease":"1f","consistency":"stale","age_ms":30}"#
             )
         );
         assert_eq!(
             json(b"k", None, Age::Unbounded),
-            r#"{"found":false,"key":"k","rev":9,"mod_rev":null,"consistency":"stale","age_ms":null}"#
-        );
-    }
-
-    #[test]
-    fn metadata_is_added_if_the_cluster_has_it() {
-        let (key, value) = (Bytes::from("k"), Some("v".into()));
-        let item = Item { key, value, created: 3, modified: 5, version: 2, lease: Some(0x1f) };
-        let (next, age, leader) = (None, Age::Linearizable, None);
-        let reply = ReadReply { items: vec![item], count: 1, next, revision: 9, cluster: 1, age, leader };
-        let mut page = Page { reply, has_metadata: true };
-        assert_eq!(
-            text(b"k", &page),
-            concat!(
-                r#"{"found":true,"key":"k","value":"v","rev":9,"mod_rev":5,"create_rev":3,"version":2,"#,
-                r#""lease":"1f","consistency":"linearizable","age_ms":null}"#
-            )
-        );
-        page.reply.items.clear();
-        assert_eq!(
-            text(b"k", &page),
             concat!(
                 r#"{"found":false,"key":"k","rev":9,"mod_rev":null,"create_rev":null,"version":null,"#,
-                r#""lease":null,"consistency":"linearizable","age_ms":null}"#
+                r#""lease":null,"consistency":"stale","age_ms":null}"#
             )
         );
     }

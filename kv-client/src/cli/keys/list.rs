@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{Age, FolderEntry, Folders, KEY_SIZE_MAX, KeyRange, ReadRequest, Wanted};
+use kv_client::api::{Age, FolderEntry, Folders, KEY_SIZE_MAX, KeyRange, ReadReply, ReadRequest, Wanted};
 use serde::Serialize;
 
 use super::du;
 use super::get::{Freshness, GetObject, PairObject, tell_age};
 use crate::cli::common::context::Context;
 use crate::cli::common::earlier::Earlier;
-use crate::cli::common::read::{self, Page, Pages};
+use crate::cli::common::read;
 use crate::cli::io::input;
 use crate::cli::io::output::{Fields, json, print_json, print_line, print_while_read};
 use crate::cli::usage::patterns;
@@ -108,28 +108,27 @@ impl List {
         let limit = self.limit.unwrap_or(u64::MAX);
         let mut count = 0;
         let mut age = Age::Linearizable;
-        let mut pages = Pages::new(&context.client);
         let mut next = Some(self.request(context.format));
         while let Some(mut request) = next.take().filter(|_| count < limit) {
             if self.depth.is_none() {
                 request.limit = u32::try_from(limit - count).unwrap_or(u32::MAX);
             }
-            let page = pages.read(&request, self.earlier.at().is_some()).await;
+            let page = context.client.read(request.clone()).await;
             let mut page = page.map_err(|refusal| {
                 let after = if count == 0 { String::new() } else { format!(" on after {count} keys") };
                 read::refused(context, &format!("cannot read{after}"), request.at, &refusal)
             })?;
-            age = age.max(page.reply.age);
+            age = age.max(page.age);
 
             let mut entries: Vec<FolderEntry>;
             if let Some(folders) = self.folders() {
-                (entries, next) = folders.group(&request, &mut page.reply);
+                (entries, next) = folders.group(&request, &mut page);
                 entries.truncate(usize::try_from(limit - count).unwrap_or(usize::MAX));
                 count += entries.len() as u64;
             } else {
-                next = request.next(&page.reply);
-                entries = page.reply.items.drain(..).map(|item| FolderEntry { folder: None, item }).collect();
-                count += page.reply.count;
+                next = request.next(&page);
+                entries = page.items.drain(..).map(|item| FolderEntry { folder: None, item }).collect();
+                count += page.count;
             }
             if !self.count && !print_while_read(&text(&entries, &page, context.format)?)? {
                 return Ok(());
@@ -166,7 +165,7 @@ impl List {
 }
 
 /// Returns a line for each entry of a page.
-fn text(entries: &[FolderEntry], page: &Page, format: Format) -> Result<Vec<u8>, Exit> {
+fn text(entries: &[FolderEntry], page: &ReadReply, format: Format) -> Result<Vec<u8>, Exit> {
     let fields = Fields::of_stdout();
     let mut text = Vec::new();
     for FolderEntry { folder, item } in entries {

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use kv_client::Refusal;
-use kv_client::api::{At, Consistency, KeyRange, RangeRequest};
+use kv_client::api::{At, Consistency, KeyRange};
 use tokio::select;
 
 use crate::cli::common::context::Context;
 use crate::cli::common::earlier::cluster_id;
+use crate::cli::common::read;
 use crate::cli::io::output::{Fields, note, print_while_read};
 use crate::cli::io::{input, reader};
 use crate::cli::keys::list::Keys;
@@ -67,10 +68,8 @@ impl Follow {
     }
 
     /// Returns the current revision, by a read of the watched keys.
-    #[expect(deprecated, reason = "every version of the server has this request")]
     pub(crate) async fn now(keys: KeyRange, context: &Context) -> Result<u64, Refusal> {
-        let request = RangeRequest { keys, limit: 0, values: false, consistency: Consistency::Linearizable };
-        Ok(context.client.range(request).await?.revision)
+        Ok(read::revision(&context.client, keys, Consistency::Linearizable).await?.revision)
     }
 
     /// Returns the changes of a feed up to `--limit`.

@@ -9,9 +9,7 @@ use std::mem;
 use std::time::Duration;
 
 use clap::Args;
-use kv_client::api::{
-    At, Change, Consistency, Item, KeyChange, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted,
-};
+use kv_client::api::{At, Change, Consistency, Item, KeyRange, KvError, PAGE_KEYS_MAX, ReadRequest, Wanted};
 use kv_client::{Changes, Client, Refusal, terminal};
 use serde::Serialize;
 
@@ -73,7 +71,7 @@ struct ChangeObject<'a> {
     /// Only for a removal whose cause is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     expired: Option<bool>,
-    /// `None` if the key was removed, or if the cluster runs an older version.
+    /// `None` if the key was removed.
     #[serde(flatten)]
     metadata: Option<Metadata>,
     /// With `--previous`: the state before the change; null if the key did not exist.
@@ -91,18 +89,13 @@ struct PreviousObject<'a> {
     metadata: Metadata,
 }
 
-/// Changes from a cluster of any version.
+/// Source of the events of a watch.
 struct WatchFeed<'a> {
     client: &'a Client,
-    keys: KeyRange,
     previous: bool,
     changes: Changes,
     /// Read of the next keys that existed at the beginning, while there are any to report.
     initial: Option<ReadRequest>,
-    /// True if the request of older versions is sufficient.
-    can_be_older: bool,
-    /// Used if the cluster runs an older version.
-    older: Option<kv_client::Watch>,
     /// True if the output tells an expiry from a delete, which takes another request.
     shows_expiries: bool,
     /// Changes that wait for that request. They outlast a call that fails or is dropped.
@@ -189,9 +182,8 @@ impl Watch {
         let previous = self.previous;
         // `Following` waits through an outage, after it has told the user.
         let changes = client.follow(keys.clone(), at, previous).outage_timeout(client.timeout());
-        let can_be_older = !previous && at.cluster.is_none();
         let initial = self.initial.then(|| ReadRequest {
-            keys: keys.clone(),
+            keys,
             at: Some(at),
             limit: PAGE_KEYS_MAX,
             what: Wanted::Values,
@@ -200,17 +192,7 @@ impl Watch {
         let shows_expiries = self.runs_command()
             || context.format == Format::Json
             || matches!(Fields::of_stdout(), Fields::Shown);
-        Ok(WatchFeed {
-            client,
-            keys,
-            previous,
-            changes,
-            initial,
-            can_be_older,
-            older: None,
-            shows_expiries,
-            received: Vec::new(),
-        })
+        Ok(WatchFeed { client, previous, changes, initial, shows_expiries, received: Vec::new() })
     }
 
     /// Returns the revision at which the watch begins. With `--wait`, tries until the cluster answers.
@@ -249,44 +231,19 @@ impl Feed for WatchFeed<'_> {
 }
 
 impl WatchFeed<'_> {
-    #[expect(deprecated, reason = "every version of the server has this request")]
     async fn next_changes(&mut self) -> Result<Vec<Change>, Refusal> {
         if let Some(request) = &self.initial {
             let page = self.client.read(request.clone()).await?;
             self.initial = request.next(&page);
             return Ok(page.items.into_iter().map(as_put).collect());
         }
-        let older = match &mut self.older {
-            Some(older) => older,
-            None => match self.changes.next().await {
-                Err(refusal @ Refusal::Node(KvError::Denied { .. }))
-                    if self.can_be_older && !refusal.is_denial() =>
-                {
-                    let older = self.client.watch(self.keys.clone(), self.changes.at().revision);
-                    self.older.insert(older.outage_timeout(self.client.timeout()))
-                }
-                next => return next,
-            },
-        };
-        Ok(older.next().await?.into_iter().map(without_metadata).collect())
+        self.changes.next().await
     }
 }
 
 /// Returns the change that has last written a key.
 fn as_put(item: Item) -> Change {
     Change { key: item.key.clone(), revision: item.modified, item: Some(item), previous: None }
-}
-
-fn without_metadata(KeyChange { key, value, revision }: KeyChange) -> Change {
-    let item = value.map(|value| Item {
-        key: key.clone(),
-        value: Some(value),
-        created: 0,
-        modified: revision,
-        version: 0,
-        lease: None,
-    });
-    Change { key, item, revision, previous: None }
 }
 
 /// Returns the lines of changes, one for each.
@@ -317,8 +274,6 @@ fn text(events: &[Event], previous: bool, format: Format, fields: Fields) -> Res
 
 fn object(change: &Change, expired: Option<bool>, previous: bool) -> ChangeObject<'_> {
     let item = change.item.as_ref();
-    // Keys have no version 0. Older versions of the nodes do not tell it.
-    let known = item.filter(|item| item.version > 0);
     let before = change.previous.as_ref().map(|item| PreviousObject {
         value: ValueObject::new(item.value.as_ref()),
         mod_rev: item.modified,
@@ -329,7 +284,7 @@ fn object(change: &Change, expired: Option<bool>, previous: bool) -> ChangeObjec
         pair: PairObject::new(&change.key, item.and_then(|item| item.value.as_ref())),
         rev: change.revision,
         expired,
-        metadata: known.map(|item| Metadata::new(Some(item))),
+        metadata: item.map(|item| Metadata::new(Some(item))),
         prev: previous.then_some(before),
     }
 }
@@ -357,15 +312,21 @@ mod tests {
 
     #[test]
     fn the_lines_of_changes_are_fixed() {
-        let change = |key: &'static [u8], value: Option<&'static str>, revision| {
-            without_metadata(KeyChange { key: key.into(), value: value.map(Into::into), revision })
+        let item = Item {
+            key: "a".into(),
+            value: Some("1".into()),
+            created: 3,
+            modified: 7,
+            version: 2,
+            lease: None,
         };
-        let changes = [change(b"a", Some("1"), 7), change(b"\xff", None, 8)];
+        let changes =
+            [as_put(item), Change { key: b"\xff"[..].into(), item: None, revision: 8, previous: None }];
         assert_eq!(lines(&changes, false, Format::Simple), b"7\tput\ta\t1\n8\tdelete\t\xff\n");
         assert_eq!(
             String::from_utf8(lines(&changes, false, Format::Json)).unwrap(),
             concat!(
-                r#"{"event":"put","key":"a","value":"1","rev":7}"#,
+                r#"{"event":"put","key":"a","value":"1","rev":7,"create_rev":3,"version":2,"lease":null}"#,
                 "\n",
                 r#"{"event":"delete","key_b64":"/w==","rev":8}"#,
                 "\n"

@@ -39,7 +39,7 @@ async fn end_unserved(store: &Store, id: &str) -> Result<Cancellation, OperateEr
         return Ok(Cancellation::Undoing);
     };
     let kind = String::from_utf8_lossy(waiting.value.as_deref().unwrap_or_default());
-    if !store.workers_of(&kind).await?.is_empty() {
+    if store.is_served(&kind).await? {
         return Ok(Cancellation::Undoing);
     }
     let Some(Saved { flow, steps, .. }) = store.load(id).await? else { return Ok(Cancellation::Undoing) };
@@ -63,14 +63,14 @@ async fn decide(store: &Store, id: &str, reason: &str) -> Result<(), OperateErro
             Some((item, EndedFlow { flow, end: FlowEnd::Stuck(_), .. })) => {
                 // It may have got stuck while it was undone. Then it has a reason already.
                 let is_undone = matches!(flow.returned, Some(Err(_)));
-                let flow = if is_undone { flow } else { cancelled(store, flow, reason).await? };
+                let flow = if is_undone { flow } else { cancelled(store, flow, reason)? };
                 resume(store, id, &item, flow)
             }
             Some(_) => return Err(OperateError::HasEnded),
             None => {
                 let Some(item) = store.item(&store.keys.active(id)).await?.0 else { continue };
                 let flow: Active = unpack(&item).map_err(|_| OperateError::NotFound)?;
-                let flow = cancelled(store, flow, reason).await?;
+                let flow = cancelled(store, flow, reason)?;
                 Transaction::default()
                     .when(Condition::equal(item.key.clone(), Test::Modified(item.modified)))
                     .then(Operation::put(item.key, pack(&flow)))
@@ -88,18 +88,13 @@ async fn decide(store: &Store, id: &str, reason: &str) -> Result<(), OperateErro
 }
 
 /// Returns the record of a flow that is undone for this reason.
-async fn cancelled(store: &Store, flow: Active, reason: &str) -> Result<Active, OperateError> {
+fn cancelled(store: &Store, flow: Active, reason: &str) -> Result<Active, OperateError> {
     match flow.returned {
         Some(Ok(_)) => return Err(OperateError::HasReturned),
         Some(Err(_)) => return Err(OperateError::IsUndone),
         None => {}
     }
-    // It would take the cancellation for an error of the function.
-    if store.has_old_worker(&flow.kind).await? {
-        return Err(OperateError::OldWorker);
-    }
     let (reason, resumed_ms) = (shortened(reason), store.runtime().wall_ms());
-    // A worker of an earlier version that starts later ends the flow with this error.
     let returned = Some(Err(pack(&reason)));
     Ok(Active { returned, resumed_ms, cancelled: Some(reason), ..flow })
 }

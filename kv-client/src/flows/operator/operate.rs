@@ -30,9 +30,6 @@ pub enum OperateError {
     /// The steps of the flow are being undone already.
     #[error("it is being undone already")]
     IsUndone,
-    /// A worker that serves the kind runs an earlier version, which does not know this.
-    #[error("a worker of an earlier version serves its kind, and must be updated first")]
-    OldWorker,
     /// The flow could not be read.
     #[error("{0}")]
     Read(Refusal),

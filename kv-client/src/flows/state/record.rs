@@ -38,6 +38,7 @@ pub const RESULT_SIZE_MAX: usize = 1024 * 1024;
 /// Maximum length of the id of a flow and of the name of a step, in bytes.
 pub const NAME_SIZE_MAX: usize = 200;
 /// Mark among the kinds of a worker: it knows [`Active::cancelled`]. No kind has this name.
+/// Clients of release 0.1.5 refuse to cancel a flow while a worker lacks it.
 pub(crate) const CANCELS: &str = "\0cancels";
 /// Maximum length of a reason in a record, in bytes. The rest is cut off.
 const REASON_SIZE_MAX: usize = 4 * 1024;
@@ -128,8 +129,7 @@ pub(crate) struct StepRecord {
     pub(crate) changes: BTreeSet<String>,
     /// False if the step only waits, or computes a value.
     pub(crate) has_effect: bool,
-    /// The step can be undone before the outcomes of later ones are known. Earlier versions drop this when
-    /// they save the step, and then it waits for its turn.
+    /// The step can be undone before the outcomes of later ones are known.
     #[serde(default)]
     pub(crate) is_independent: bool,
     /// Number of attempts that had no definite outcome, as far as they were saved.
@@ -212,7 +212,7 @@ impl Keys {
     }
 
     /// Returns the key of the record about lost workers of a flow. It is between the timers of the flow, none
-    /// of which has such a name, so earlier versions remove it with them.
+    /// of which has such a name, so it is removed with them.
     pub(crate) fn losses(&self, id: &str) -> Bytes {
         self.timer(id, "/")
     }
@@ -393,7 +393,7 @@ mod tests {
         assert_eq!(keys.split(&keys.worker(10)), Some(("workers", "a")));
     }
 
-    /// Records as workers of released versions know them, which run beside later ones.
+    /// Records as the first releases have stored them.
     mod released {
         use super::*;
 

@@ -1,7 +1,7 @@
 //! Flows that only sleep, or wait for keys. They need no worker until then.
 //!
 //! The claim of such a flow belongs to the lease of its timer, and both are removed at one revision. Workers see
-//! that, and one of them takes the flow. Earlier versions find the flow without a claim in their next search.
+//! that, and one of them takes the flow.
 //!
 //! A flow that waits for keys also leaves a [`Wait`] for each. A worker [removes](crate::flows::worker::wake) it together with the
 //! claim when the key exists. Unless a timer ends soon, the claim belongs to the lease of the waits.

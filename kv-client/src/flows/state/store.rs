@@ -10,7 +10,7 @@ use rpc_core::runtime::Runtime;
 use tokio::sync::Semaphore;
 
 use super::denials::Denials;
-use super::record::{Active, CANCELS, EndedFlow, FlowEnd, Keys, StepRecord, pack, unpack};
+use super::record::{Active, EndedFlow, FlowEnd, Keys, StepRecord, pack, unpack};
 use super::retention::Retention;
 use super::saves::Saves;
 use super::timers::Timers;
@@ -205,16 +205,11 @@ impl Store {
         Ok(self.item(&self.keys.stopped(lease)).await?.0.is_some())
     }
 
-    /// Returns the record of each worker that serves this kind: all its kinds, and its marks.
-    pub(crate) async fn workers_of(&self, kind: &str) -> Result<Vec<Vec<String>>, Refusal> {
+    /// Returns whether any worker serves this kind.
+    pub(crate) async fn is_served(&self, kind: &str) -> Result<bool, Refusal> {
         let (workers, _) = self.items(self.keys.workers()).await?;
-        let workers = workers.iter().filter_map(|worker| unpack::<Vec<String>>(worker).ok());
-        Ok(workers.filter(|kinds| kinds.iter().any(|served| served == kind)).collect())
-    }
-
-    /// Returns whether a worker of an earlier version serves this kind.
-    pub(crate) async fn has_old_worker(&self, kind: &str) -> Result<bool, Refusal> {
-        Ok(self.workers_of(kind).await?.iter().any(|kinds| !kinds.iter().any(|mark| mark == CANCELS)))
+        let mut served = workers.iter().filter_map(|worker| unpack::<Vec<String>>(worker).ok()).flatten();
+        Ok(served.any(|served| served == kind))
     }
 
     /// Returns whether a flow has neither ended nor a worker.

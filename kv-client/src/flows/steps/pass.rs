@@ -267,9 +267,7 @@ impl Pass {
             };
             let is_due = async {
                 runtime.sleep(limit).await;
-                while matches!(&halt, Halt::Asleep(alarms) if !alarms.keys.is_empty())
-                    && !self.may_wait().await
-                {
+                while matches!(&halt, Halt::Asleep(alarms) if !alarms.keys.is_empty()) && !self.may_wait() {
                     runtime.sleep(KEPT_PAUSE).await;
                 }
             };
@@ -282,11 +280,9 @@ impl Pass {
     }
 
     /// Returns whether the flow may wait for keys without a worker.
-    async fn may_wait(&self) -> bool {
-        let journal = &self.journal;
-        // Independent steps are undone in other runs at the same time. An old worker would not wake the flow.
-        !(self.has_goal() && journal.has_independent_steps())
-            && journal.store.has_old_worker(&journal.kind).await == Ok(false)
+    fn may_wait(&self) -> bool {
+        // Independent steps are undone in other runs at the same time.
+        !(self.has_goal() && self.journal.has_independent_steps())
     }
 
     async fn reach(&self, name: &str) {

@@ -4,12 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use kv_client::api::{Attach, Operation, Transaction};
+use kv_client::Client;
 use kv_client::flows::{
     DATA_SIZE_MAX, Flow, FlowError, FlowFilter, FlowOutcome, FlowState, FlowStatus, Flows, FoundFlow,
     OperateError, Settings, Stuck,
 };
-use kv_client::{Client, TTL_DEFAULT};
 use rpc_core::rpc::codec;
 
 use super::INNER;
@@ -105,24 +104,6 @@ fn a_flow_without_a_worker_ends_at_once_unless_it_has_steps_to_undo() {
         let _worker = sim.serve_seats(&client);
         assert_eq!(flows.ended("begun").await.unwrap().info.state, abandoned);
         assert_eq!(sim.names(), ["seat", "free"]);
-    });
-}
-
-/// The record of the other worker is that of an earlier version.
-#[test]
-fn a_flow_is_not_cancelled_while_a_worker_would_take_that_for_an_error() {
-    simulate(432, async |sim, [client, other]| {
-        let lease = other.grant(TTL_DEFAULT).await.unwrap();
-        let kinds = codec::encode(&["trip/1"]).unwrap();
-        let key = format!("flows/workers/{:x}", lease.id());
-        let register = Operation::put_with(key, kinds, Attach::To(lease.id()));
-        other.commit(Transaction::default().then(register)).await.committed().unwrap();
-        let flows = sim.serve_seats(&client);
-        flows.start(TRIP, "t0", 0).await.unwrap();
-        sim.until(|| sim.has("steps/t0/wait")).await;
-        assert_eq!(flows.cancel("t0", "no money").await, Err(OperateError::OldWorker));
-        lease.revoke().await.unwrap();
-        assert_eq!(flows.cancel("t0", "no money").await, Ok(()));
     });
 }
 

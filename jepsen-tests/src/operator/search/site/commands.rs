@@ -2,7 +2,7 @@
 
 use std::io::Cursor;
 
-use kv_server::folder::names::{self, FENCE, MEMBER};
+use kv_server::folder::names::{self, MEMBER};
 use kv_server::folder::{FolderError, Volume};
 use kv_server::offline;
 use raft_node::offline::{SnapshotStream, describe_restore};

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub struct MemberFaultsRequest {
     /// Removes all faults first.
     pub heal: bool,
-    /// Each replaces the faults of the same kind on its link that would end no later. Up to 0.1.4, it replaces all of them.
+    /// Each replaces the faults of the same kind on its link that would end no later.
     pub set: Vec<MemberFault>,
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Credentials, Denial, KvError};
 
-/// Service of a cluster that follows a source, below `kv`. Nodes of earlier versions do not have it. Any node serves
+/// Service of a cluster that follows a source, below `kv`. Any node serves
 /// it. A request that cannot succeed as it is fails with [`KvError::Denied`] and a sentence.
 #[rpc_core::service(name = "kv")]
 pub trait KvFollow {

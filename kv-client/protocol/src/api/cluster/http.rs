@@ -4,7 +4,7 @@
 use rpc_core::rpc::{Ctx, Never};
 use serde::{Deserialize, Serialize};
 
-/// Service for the address of a node's HTTP port, below `kv`. Nodes of earlier versions do not have it.
+/// Service for the address of a node's HTTP port, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvHttp {
     /// Returns the address of the asked node's HTTP port.

@@ -4,7 +4,7 @@
 use rpc_core::rpc::{Ctx, Never};
 use serde::{Deserialize, Serialize};
 
-/// Service for changing the cluster's key, below `kv`. Nodes of earlier versions do not have it.
+/// Service for changing the cluster's key, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvKeys {
     /// Returns the names of the keys that the asked node accepts, and the clients that depend on the old one.
@@ -26,7 +26,7 @@ pub struct KeyUse {
     pub old_count: u64,
     /// At most [`OLD_CLIENTS_MAX`] of them. Empty for a caller with the key of a user.
     pub old_clients: Vec<OldClient>,
-    /// Key files of all users. `None` unless the node has two keys, and from nodes of earlier versions.
+    /// Key files of all users. `None` unless the node has two keys.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_files: Option<Vec<UserFile>>,

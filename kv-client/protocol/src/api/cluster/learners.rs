@@ -7,8 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::KvError;
 
-/// Service for the progress of members that receive the state, below `kv`. Nodes of earlier versions do not
-/// have it.
+/// Service for the progress of members that receive the state, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvLearners {
     /// Returns the progress of members that receive the state: those without a vote, and voters that receive

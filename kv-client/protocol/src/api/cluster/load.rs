@@ -26,7 +26,7 @@ pub struct ClientLoad {
     pub counts: LoadCounts,
     /// Number of its watches at present.
     pub watches: u64,
-    /// Number of its wait sets at present. Earlier versions do not report it.
+    /// Number of its wait sets at present.
     #[serde(default)]
     pub wait_sets: u64,
     /// Number of slots that their ranges take.

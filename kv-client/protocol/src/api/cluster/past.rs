@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::KvError;
 
-/// Service for backups, below `kv`. Nodes of earlier versions do not have it.
+/// Service for backups, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvPast {
     /// Returns the state of the backups as the asked node knows it; `None` if it has no `backup_to`. Only the leader

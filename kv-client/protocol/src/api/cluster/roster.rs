@@ -7,7 +7,7 @@ use rpc_core::rpc::Ctx;
 use crate::api::{ChangeError, Changed, KvError, Member, Status};
 use crate::endpoint::Endpoint;
 
-/// Service for the roster, below `kv`. Nodes of earlier versions do not have it.
+/// Service for the roster, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvRoster {
     /// Returns the members. A node that has a leader includes every change that was answered before, and any other
@@ -15,7 +15,7 @@ pub trait KvRoster {
     #[rpc(idempotent)]
     async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError>;
 
-    /// Adds, promotes, updates or removes a member, and returns its id (admin). Needs format level 7.
+    /// Adds, promotes, updates or removes a member, and returns its id (admin).
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError>;
 }
 

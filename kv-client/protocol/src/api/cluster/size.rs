@@ -8,7 +8,7 @@ use crate::api::ChangeError;
 /// Maximum size of a cluster.
 pub const CLUSTER_SIZE_MAX: u64 = 15;
 
-/// Service for the size, below `kv`. Only the leader answers. Nodes of earlier versions do not have it.
+/// Service for the size, below `kv`. Only the leader answers.
 #[rpc_core::service(name = "kv")]
 pub trait KvSize {
     /// Stores the size, and removes the members whose numbers are not below it (admin). Does not wait for the nodes

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{At, KeyRange, KvError, VersionsReply, VersionsRequest};
 
-/// Service for changes and versions with their writers, below `kv`. Nodes of earlier versions do not have it.
+/// Service for changes and versions with their writers, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvAudit {
     /// Returns the changes of keys after a revision without their values, or waits for one. Fails with

@@ -113,8 +113,7 @@ pub struct IncrementRequest {
     pub increments: Vec<(Bytes, i64)>,
 }
 
-/// As [`IncrementRequest`], with bounds or a time to live. It has its own method, because earlier versions would ignore
-/// new fields.
+/// As [`IncrementRequest`], with bounds or a time to live.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncrementWithRequest {
     /// Name of the write, and its transaction, which may be empty.

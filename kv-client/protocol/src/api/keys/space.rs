@@ -36,7 +36,7 @@ pub struct SpaceReply {
     /// Quotas of the answering node that limit some of these keys.
     #[serde(default)]
     pub quotas: Vec<QuotaStatus>,
-    /// Separator of the request. A node of an earlier version ignores it, and returns none.
+    /// Separator of the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub separator: Option<u8>,
 }

@@ -15,8 +15,7 @@ pub struct Terms {
     #[serde(rename = "r")]
     pub ranges: Vec<(Bytes, KeyRange)>,
     /// Id of the lease that the transaction grants, from 1 to 2^63 - 1. The transaction is refused if the
-    /// lease exists, and, before format level 7, if the id is one of those that the store gives, from 2^62 to
-    /// 2^62 + 2^50. After the end of the lease, the id can be chosen again.
+    /// lease exists. After the end of the lease, the id can be chosen again.
     #[serde(rename = "l")]
     pub lease: Option<u64>,
 }

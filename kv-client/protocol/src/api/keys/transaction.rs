@@ -19,7 +19,7 @@ use crate::into_bytes::IntoBytes;
 /// in nested transactions. It has at most [`TXN_SIZE_MAX`] bytes in total, unless it is a compare-and-set or a
 /// rename: one put and perhaps the delete of one key, with conditions only on these keys. Then both the expected and the
 /// new value may have the maximum size.
-/// Its deletes remove any number of keys; before format level 7, it changes at most [`crate::api::CHANGED_KEYS_MAX`].
+/// Its deletes remove any number of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transaction {
     /// Conditions on the present state of keys.
@@ -159,7 +159,7 @@ pub enum Attach {
 }
 
 /// Key of an empty entry in the metadata of `kv.commit`: the new lease of the transaction belongs to its key, so
-/// the store ends it soon after the key was removed or has another lease. Earlier versions ignore this.
+/// the store ends it soon after the key was removed or has another lease.
 pub const BOUND_LEASE: u64 = 64;
 
 /// Request to commit a transaction exactly once, however often it is sent.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::{Consistency, KvError};
 
-/// Service for the keys of a lease, below `kv`. Nodes of earlier versions do not have it.
+/// Service for the keys of a lease, below `kv`.
 #[rpc_core::service(name = "kv")]
 pub trait KvLeaseKeys {
     /// Returns a page of the keys of a lease. Each page shows the state at its own time.

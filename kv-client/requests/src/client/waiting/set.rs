@@ -93,11 +93,6 @@ impl WaitSet {
         self.waiters.len()
     }
 
-    /// Returns whether all waiters were sent to the node.
-    pub(super) fn is_complete(&self) -> bool {
-        self.unsent.is_empty()
-    }
-
     /// Begins a set with a new id, to which all waiters must be added.
     pub(super) fn reopen(&mut self, id: u64) {
         self.id = id;

@@ -21,7 +21,7 @@ pub struct Description {
     pub not_ready: Vec<NotReady>,
     /// Newest first.
     pub elections: Vec<Election>,
-    /// Faults that the nodes apply on request. Nodes up to 0.1.4 do not report theirs.
+    /// Faults that the nodes apply on request.
     pub injected: Vec<Injected>,
 }
 

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::Refusal;
-use kv_client::api::{
-    KvError, KvExtensionsClient, MemberFault, MemberFaults, MemberFaultsRequest, Roster, Status,
-};
+use kv_client::api::{KvExtensionsClient, MemberFault, MemberFaults, MemberFaultsRequest, Roster, Status};
 use rpc_core::driver::fault::Direction;
-use rpc_core::rpc::{CallError, Code};
+use rpc_core::rpc::CallError;
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -71,10 +69,6 @@ pub(super) async fn change(
                 answers.faults.extend(faults.into_iter().map(|fault| ActiveFault::of(id, fault)));
             }
             Err(CallError::Method(error)) => answers.refusal = Some(error.into()),
-            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-                let reason = format!("node {id} runs an earlier version");
-                answers.refusal = Some(KvError::Denied { reason }.into());
-            }
             Err(CallError::Rpc(_)) => {}
         }
     }

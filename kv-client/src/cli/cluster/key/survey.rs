@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::api::{KeyUse, KvKeysClient, OLD_CLIENTS_MAX, UserFile};
+use kv_client::api::{Denial, KeyUse, KvKeysClient, OLD_CLIENTS_MAX, UserFile};
 use kv_client::terminal;
 use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
@@ -161,9 +161,7 @@ async fn ask(context: &Context, name: &str, timeout: Duration) -> Result<(Socket
     let address = *addresses.first().ok_or("cannot resolve the name")?;
     match KvKeysClient::new(context.remote(address)).key_use().timeout(timeout).await {
         Ok(used) => Ok((address, used)),
-        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
-            Err("runs an earlier version, which takes only one key".to_owned())
-        }
+        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Err(Denial::NO_METHOD.to_owned()),
         Err(_) => Err("no answer".to_owned()),
     }
 }

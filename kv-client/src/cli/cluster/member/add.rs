@@ -13,7 +13,7 @@ use kv_client::terminal;
 use rpc_core::rpc::CallError;
 use serde::Serialize;
 
-use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, refuse_learner, report};
+use super::{TIMEOUT_DEFAULT, change, fail_roster, named, peer_url, report};
 use crate::cli::common::context::Context;
 use crate::cli::common::{learners, names, nodes};
 use crate::cli::io::output::note;
@@ -140,9 +140,6 @@ async fn add_voter(context: &Context, address: &str) -> Result<Exit, Exit> {
     let before = names::look_up(context).await;
     let node = change(context, MemberChange::Add { address: address.to_owned() }, &before).await?;
 
-    // A leader of version 0.1.2 or earlier also agrees for a learner.
-    refuse_learner(context, &before, node)?;
-
     await_name(context, address, node).await;
     Ok(report(context, &AddedObject { added: node }, &format!("the node at {address} votes as node {node}")))
 }
@@ -154,7 +151,7 @@ async fn await_name(context: &Context, address: &str, node: u64) {
     let deadline = runtime.now() + NAME_TIME_MAX;
     let Ok(socket) = nodes::address(&context.client, runtime, address, deadline).await else { return };
     let asked = KvRosterClient::new(context.remote(socket)).roster().timeout(LOOK_INTERVAL * 2).await;
-    let Some(own) = asked.ok().filter(|roster| roster.is_replicated) else { return };
+    let Ok(own) = asked else { return };
     let Some(name) = own.of_node(node).map(|member| &member.name) else { return };
 
     while runtime.now() < deadline {

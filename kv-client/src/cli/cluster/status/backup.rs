@@ -5,7 +5,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, KvPastClient, Roster, Status};
 use kv_client::terminal;
-use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -43,12 +42,7 @@ impl Backups {
                 nodes::address(&context.client, &context.runtime, &node.name, deadline).await.ok()?;
             let status =
                 KvPastClient::new(context.remote(address)).backup_status().deadline(deadline).once().await;
-            match status {
-                Ok(status) => Some((id, status)),
-                // Earlier versions make no backups.
-                Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Some((id, None)),
-                Err(_) => None,
-            }
+            Some((id, status.ok()?))
         });
         Self { leader, nodes: join_all(answers).await.into_iter().flatten().collect() }
     }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use kv_client::api::{KvRosterClient, Learner, Roster, RosterMember, Status};
 use kv_client::terminal;
-use rpc_core::rpc::{CallError, Code};
 
 use super::{address_of, reference};
 use crate::cli::common::context::Context;
@@ -31,14 +30,7 @@ pub(super) async fn ask_complete(
     let deadline = context.runtime.now() + timeout;
     let name = address_of(asked, status.id)?;
     let address = nodes::address(&context.client, &context.runtime, name, deadline).await.ok()?;
-    match KvRosterClient::new(context.remote(address)).roster().deadline(deadline).await {
-        Ok(roster) => Some(roster),
-        // An earlier version has no such members, and forbids unknown methods to users.
-        Err(CallError::Rpc(error)) if matches!(error.code, Code::MethodNotFound | Code::Forbidden) => {
-            Some(status.roster())
-        }
-        Err(_) => None,
-    }
+    KvRosterClient::new(context.remote(address)).roster().deadline(deadline).await.ok()
 }
 
 /// Returns one sentence for each member that receives the state, stays a learner, or has not started.

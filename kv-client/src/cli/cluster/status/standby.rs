@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use kv_client::api::{FollowPhase, FollowStatus, Following, KvFollowClient};
 use kv_client::terminal;
-use rpc_core::rpc::{CallError, Code};
 
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes;
@@ -24,8 +23,6 @@ pub(super) async fn ask(
         nodes::address(&context.client, &context.runtime, node, deadline).await.map_err(|_| Unanswered)?;
     match KvFollowClient::new(context.remote(address)).follow_status(true).deadline(deadline).once().await {
         Ok(status) => Ok((status.following.is_some() || status.fenced_for.is_some()).then_some(status)),
-        // Earlier versions cannot follow.
-        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok(None),
         Err(_) => Err(Unanswered),
     }
 }

@@ -60,7 +60,7 @@ impl Turn {
                 signals.until(read::key(&context.client, &key, None, Consistency::Linearizable)).await?;
             let page =
                 page.map_err(|refusal| context.refused(format_args!("{name} is not run"), &refusal))?;
-            let last = page.reply.items.into_iter().next();
+            let last = page.items.into_iter().next();
             if let Some(last) = &last
                 && !is_due(last, now_ms, period, name, context)?
             {

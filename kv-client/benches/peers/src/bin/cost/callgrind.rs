@@ -37,8 +37,6 @@ pub fn command(program: &Path) -> Command {
     let mut command = processes::command(Path::new("valgrind"));
     command.args(["--tool=callgrind", "--callgrind-out-file=profile", "--compress-strings=no"]);
     command.args(["--collect-systime=yes", "--fair-sched=yes"]).arg(program);
-    // Without this variable, a node of version 0.1.2 starts itself again to set it, and so leaves valgrind.
-    command.env("MIMALLOC_PURGE_DELAY", "10");
     command
 }
 
