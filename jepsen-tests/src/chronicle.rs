@@ -51,7 +51,7 @@ pub(crate) struct Impact {
     pub(crate) to: u64,
     /// Worst case until writes resumed, including the faults that overlap this one.
     pub(crate) majority: Majority,
-    /// Directed links that were cut when that case began; `None` in the summaries of earlier versions.
+    /// Directed links that were cut when that case began; `None` in old summaries.
     pub(crate) cut: Option<BTreeSet<(u64, u64)>>,
     /// Other faults that were active then.
     #[serde(default)]

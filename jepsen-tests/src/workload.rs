@@ -15,6 +15,7 @@ mod pair;
 pub(crate) mod quota;
 mod recorder;
 mod register;
+mod released;
 mod resize;
 mod resolve;
 mod stale;
@@ -153,7 +154,7 @@ impl Workload {
 
     /// Returns whether a seed may choose the workload.
     fn is_drawn(self) -> bool {
-        // Bounded increments need format level 10, which a cluster under test may not have.
+        // `Increment` runs only if it is named, so that a recorded seed keeps its workloads.
         !self.needs_ports() && !self.needs_simulation() && self != Self::Increment
     }
 

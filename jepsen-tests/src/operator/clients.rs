@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kv_client::api::{Consistency, KeyRange, RangeRequest};
+use kv_client::api::{self, KeyRange};
 use kv_client::{Client, Outcome};
 
 use super::layout::MACHINES;
@@ -97,19 +97,10 @@ pub(super) async fn audit(operator: &Operator, episode: u64) -> Result<(), Strin
     Ok(())
 }
 
-#[expect(deprecated, reason = "the released requests are checked too")]
 pub(super) async fn written_keys(client: &Client) -> Result<BTreeSet<Bytes>, String> {
-    let mut found = BTreeSet::new();
-    let mut next = Some(Bytes::from("w/"));
-    while let Some(from) = next {
-        let keys = KeyRange { from, to: None };
-        let request =
-            RangeRequest { keys, limit: 1_000, values: false, consistency: Consistency::Linearizable };
-        let page = client.range(request).await.map_err(|refusal| refusal.to_string())?;
-        found.extend(page.entries.into_iter().map(|entry| entry.key));
-        next = page.next;
-    }
-    Ok(found)
+    let keys = KeyRange { from: "w/".into(), to: None };
+    let (items, _) = client.read_all(keys, api::Wanted::Keys).await.map_err(|refusal| refusal.to_string())?;
+    Ok(items.into_iter().map(|item| item.key).collect())
 }
 
 /// Pause of a client after a write.

@@ -27,7 +27,7 @@ use super::Worker;
 struct Shared {
     /// Prefix of all their keys.
     prefix: String,
-    /// Revision at their start. The history of a cluster that was founded at an earlier format level begins after 1.
+    /// Revision at their start. The history of an upgraded cluster may begin after 1.
     first: i64,
     /// Highest revision in an answer.
     revision: AtomicI64,

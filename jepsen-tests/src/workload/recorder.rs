@@ -7,11 +7,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use kv_client::api::{Consistency, Expect, KeyRange, RangeRequest, Resolved, Txn};
+use kv_client::api::{
+    Consistency, Entry, Expect, Item, KeyRange, RangeReply, RangeRequest, ReadReply, ReadRequest, Resolved,
+    Txn, Wanted, WriteOp,
+};
 use kv_client::{Client, Outcome, Reason, Token};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 
+use super::released::{self, Requests};
 use super::switch::UserChange;
 use crate::checker::copies::{self, Expectations};
 use crate::checker::etcd::{self, Observations};
@@ -293,20 +297,18 @@ impl Recorder {
     /// Reads `keys` as one page of a range. Records the result for each key as a read by a separate process,
     /// since all of them are open at the same time. Returns the values of the first keys, up to the end of
     /// the page.
-    #[expect(deprecated, reason = "the released requests are checked too")]
-    pub async fn range(
+    pub(super) async fn range(
         &self,
         client: &Client,
+        requests: Requests,
         node: Option<u64>,
         keys: &[String],
         limit: u32,
     ) -> Vec<Option<Bytes>> {
         let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else { return Vec::new() };
         let range = KeyRange { from: first.clone().into(), to: Some(format!("{last}\0").into()) };
-        let request =
-            RangeRequest { keys: range, limit, values: true, consistency: Consistency::Linearizable };
         let call = self.now();
-        let Ok(page) = client.range(request).await else { return Vec::new() };
+        let Some(page) = read_page(client, requests, range, limit).await else { return Vec::new() };
         let ret = self.now();
         // The page contains no information about keys after its end.
         let is_covered = |key: &&String| page.next.as_ref().is_none_or(|next| key.as_bytes() < next.as_ref());
@@ -339,8 +341,13 @@ impl Recorder {
 
     /// Makes the same change to all `keys` in one transaction. Records it as one write per key, each by a
     /// separate process.
-    #[expect(deprecated, reason = "the released requests are checked too")]
-    pub async fn write_all(&self, client: &Client, keys: &[String], change: &KeyWrite) {
+    pub(super) async fn write_all(
+        &self,
+        client: &Client,
+        requests: Requests,
+        keys: &[String],
+        change: &KeyWrite,
+    ) {
         let call = self.now();
         let keys: Vec<_> = keys.iter().map(|key| (self.process(), key)).collect();
         let mut txn = Txn::default();
@@ -356,7 +363,10 @@ impl Recorder {
                 }
             };
         }
-        let answer = client.txn(txn).await;
+        let answer = match requests {
+            Requests::Current => client.write(WriteOp::Txn(txn)).await,
+            Requests::Released => released::write(client, txn).await,
+        };
         for (process, key) in keys {
             self.end(process, key, change.clone(), call, &answer);
         }
@@ -478,6 +488,18 @@ impl KeyWrite {
             Action::Get { .. } | Action::Append { .. } => unreachable!("only writes have tokens"),
         }
     }
+}
+
+/// Reads one page of keys with their values. Returns `None` without an answer.
+async fn read_page(client: &Client, requests: Requests, keys: KeyRange, limit: u32) -> Option<RangeReply> {
+    let consistency = Consistency::Linearizable;
+    if requests == Requests::Released {
+        return released::range(client, RangeRequest { keys, limit, values: true, consistency }).await;
+    }
+    let request = ReadRequest { keys, at: None, limit, what: Wanted::Values, consistency };
+    let ReadReply { items, next, revision, age, leader, .. } = client.read(request).await.ok()?;
+    let entry = |Item { key, value, modified, .. }| Entry { key, value, mod_revision: modified };
+    Some(RangeReply { entries: items.into_iter().map(entry).collect(), next, revision, age, leader })
 }
 
 pub(super) fn settle(answer: &Outcome) -> (Settled, Option<u64>) {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rpc_core::random::SeededRandom;
 
+use super::released::Requests;
 use super::{KeyWrite, Worker};
 
 /// Shares of the operations, in percent. The rest are deletes.
@@ -50,7 +51,7 @@ pub(super) async fn run(mut worker: Worker, mix: &Mix) {
                 let keys: Vec<_> =
                     (0..mix.keys).map(|number| worker.key(mix.name, mix.keys, number)).collect();
                 let limit = worker.random.between(1, mix.keys + 1) as u32;
-                worker.recorder.range(client, name, &keys, limit).await;
+                worker.recorder.range(client, Requests::Current, name, &keys, limit).await;
             }
             if let Some(value) = worker.recorder.get(client, process, name, &key).await {
                 seen.retain(|(other, _)| *other != key);

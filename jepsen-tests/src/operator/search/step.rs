@@ -33,8 +33,6 @@ pub(super) enum Act {
     Restore,
     /// Names a file that does not exist.
     RestoreFails,
-    /// Restores with version 0.1.2, which refuses files that it does not know, and leaves nothing if it fails.
-    RestoreWithOldVersion,
     /// Sets the data aside, and recovers `set-aside-1` or the folder that the refusal names.
     Recover,
     Wipe,

@@ -30,9 +30,7 @@ impl Site {
                 self.host_mut(number).is_lost = act == Act::Lose;
             }
             Act::SetAside => _ = self.set_aside(number),
-            Act::Restore | Act::RestoreFails | Act::RestoreWithOldVersion => {
-                _ = self.restore(act, number).await
-            }
+            Act::Restore | Act::RestoreFails => _ = self.restore(act, number).await,
             Act::Recover => self.recover(number, names::aside(1)).await?,
             Act::TakeImage => self.host_mut(number).image = Some(image),
             Act::PutImage => {
@@ -87,14 +85,12 @@ impl Site {
     async fn restore(&mut self, act: Act, number: u64) -> Result<(), FolderError> {
         let volume = self.machines.get(number).volume;
         let folder = volume.folder();
-        if act != Act::RestoreWithOldVersion {
-            folder.announce_restore()?;
-        }
+        folder.announce_restore()?;
         folder.check_vacant()?;
         self.order(number, self.backup.keys.clone());
         // So the data was not set aside in order to start empty.
         self.host_mut(number).past.ordered.remove(&Keys::new());
-        if act == Act::RestoreFails || act == Act::RestoreWithOldVersion && volume.size(FENCE).is_some() {
+        if act == Act::RestoreFails {
             return Ok(());
         }
 
