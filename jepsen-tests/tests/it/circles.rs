@@ -43,17 +43,6 @@ const CRATES: [&str; 24] = [
 /// The attributes of the generated messages name functions for their fields, some of which name messages.
 const EXCEPTIONS: [(&str, &str); 1] = [("etcd::message", "etcd::json")];
 
-/// Uses of `compat` that cannot be avoided, as prefixes of the two modules.
-const COMPAT_USES: [(&str, &str, &str); 4] = [
-    // `Config` has released fields of these types.
-    ("kv-server/http/src", "config", "compat::hooks"),
-    // Only tests have this module.
-    ("kv-server/http/src", "etcd::fuzzing", "compat::translation"),
-    // A released client may give any attempt to a `LocalNode`.
-    ("kv-client/requests/src", "client", "compat::local"),
-    ("kv-client/requests/src", "request::inner", "compat::local"),
-];
-
 /// First line of a list of modules.
 const SUBMODULES: &str = "//! Modules, each of which uses only earlier ones:\n";
 /// Number of modules side by side above which a folder must be sorted into modules. About 15 is a good size.
@@ -85,17 +74,16 @@ fn uses_in(folder: &str) -> BTreeMap<Module, BTreeSet<Module>> {
     let uses_of = |(module, text): (&Module, &String)| {
         let paths = text.split("#[cfg(test)]\nmod tests").next().map(paths_in).unwrap_or_default();
         let used = paths.into_iter().map(|path| named(&modules, module, path));
-        let used = used.filter(|used| !module.starts_with(used) && !is_excepted(folder, module, used));
+        let used = used.filter(|used| !module.starts_with(used) && !is_excepted(module, used));
         (module.clone(), used.collect())
     };
     modules.iter().map(uses_of).collect()
 }
 
-fn is_excepted(folder: &str, user: &Module, used: &Module) -> bool {
+fn is_excepted(user: &Module, used: &Module) -> bool {
     let is_between =
         |from: &str, to: &str| user.join("::").starts_with(from) && used.join("::").starts_with(to);
     EXCEPTIONS.iter().any(|(from, to)| is_between(from, to))
-        || COMPAT_USES.iter().any(|(within, from, to)| *within == folder && is_between(from, to))
 }
 
 /// Returns the name of the module of `parent` in which a module lies.
@@ -221,16 +209,6 @@ fn rooms_use_only_those_that_are_listed_before_them() {
         }
     }
     assert!(list_count >= 11, "only {list_count} lists of modules were found");
-}
-
-#[test]
-fn only_the_root_of_a_crate_uses_compat() {
-    let is_compat = |module: &Module| module.first().is_some_and(|name| name == "compat");
-    for folder in CRATES {
-        for (user, used) in uses_in(folder).iter().filter(|(user, _)| !user.is_empty() && !is_compat(user)) {
-            assert_eq!(used.iter().find(|used| is_compat(used)), None, "{folder}: used by {user:?}");
-        }
-    }
 }
 
 #[test]

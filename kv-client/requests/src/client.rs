@@ -31,7 +31,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
-use rpc_core::rpc::meta::Meta;
 use rpc_core::rpc::{Call, CallError, CallOutcome, Calling, Code, Never, Remote, RpcError};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
@@ -43,7 +42,6 @@ use crate::api::{
     KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest, Resolved, Roster,
     RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
-use crate::compat::local::{Attempt, LocalAnswer, LocalCall, LocalNode};
 use crate::endpoint::{Endpoint, NoNames};
 use crate::into_bytes::IntoBytes;
 use crate::outcome::{Outcome, Reason, Refusal, WriteError};
@@ -96,7 +94,6 @@ impl Client {
             follow_leader: true,
             is_timeout_strict: false,
             owns_peer: false,
-            local: None,
         };
         Builder { parts, timeout: TIMEOUT_DEFAULT }
     }
@@ -436,32 +433,6 @@ impl Client {
         }
     }
 
-    /// As [`Client::remotely`], but `local` makes the attempts at a node in this process, if that can take them.
-    fn anywhere<C, R>(
-        &self,
-        call: impl Fn(&C) -> Call<R, KvError>,
-        local: impl Fn(&dyn LocalNode, LocalCall) -> Option<LocalAnswer<R>>,
-    ) -> impl Fn(SocketAddr, Limit) -> Attempt<R>
-    where
-        C: From<Remote>,
-        R: DeserializeOwned + Send + 'static,
-    {
-        let remote = self.remotely(call);
-        move |address, limit| {
-            // Nodes trace only calls that have come over the network.
-            let answer = self.inner.local(address).filter(|_| self.trace.is_none()).and_then(|node| {
-                let mut meta = Meta::default();
-                // `collect` would sort them in a vector first.
-                meta.extra.extend(self.extras());
-                local(node, LocalCall { timeout: limit.answer_by - self.runtime().now(), meta })
-            });
-            match answer {
-                Some(answer) => Attempt::Local(answer, self.runtime().sleep_until(limit.answer_by)),
-                None => Attempt::Remote(remote(address, limit)),
-            }
-        }
-    }
-
     /// Returns the metadata that names the client for which the requests are made.
     fn extras(&self) -> impl Iterator<Item = (u64, Bytes)> {
         let address = self.address.map(|address| (ADDRESS, address.to_string().into()));
@@ -553,21 +524,6 @@ impl Client {
         R: DeserializeOwned + Send + 'static,
     {
         let answer = self.request(kind, self.deadline(), self.remotely(call)).await;
-        answer.map_err(|ledger| ledger.refusal(&self.tried_endpoints()))
-    }
-
-    /// As [`Client::ask`]. `local` gives the same request to a node in this process, if that can take it.
-    pub(crate) async fn ask_anywhere<C, R>(
-        &self,
-        kind: Kind,
-        call: impl Fn(&C) -> Call<R, KvError>,
-        local: impl Fn(&dyn LocalNode, LocalCall) -> Option<LocalAnswer<R>>,
-    ) -> Result<R, Refusal>
-    where
-        C: From<Remote>,
-        R: DeserializeOwned + Send + 'static,
-    {
-        let answer = self.request(kind, self.deadline(), self.anywhere(call, local)).await;
         answer.map_err(|ledger| ledger.refusal(&self.tried_endpoints()))
     }
 
@@ -688,20 +644,17 @@ impl Write {
             op: op.clone(),
         };
         let call = |node: &KvClient, write_id| node.write(request(write_id));
-        let local = |node: &dyn LocalNode, call, write_id| node.write(call, request(write_id));
-        let answer = self.settle(call, local, |answer: &WriteAnswer| answer.leader.as_ref()).await?;
+        let answer = self.settle(call, |answer: &WriteAnswer| answer.leader.as_ref()).await?;
         Ok(answer.reply)
     }
 
-    /// Sends the request that `call` creates, as often as needed. `local` gives the same request to a node in this
-    /// process, if that can take it. `leader` returns the leader that an answer names.
+    /// Sends the request that `call` creates, as often as needed. `leader` returns the leader that an answer names.
     ///
     /// # Errors
     /// Fails if no answer settled the write.
     pub(crate) async fn settle<C, R>(
         mut self,
         call: impl Fn(&C, WriteId) -> Call<R, KvError>,
-        local: impl Fn(&dyn LocalNode, LocalCall, WriteId) -> Option<LocalAnswer<R>>,
         leader: fn(&R) -> Option<&Hint>,
     ) -> Result<R, WriteError>
     where
@@ -714,8 +667,7 @@ impl Write {
             let floor = inner.sessions().floor(id).clamp(1, sequence);
             WriteId { cluster: id.cluster, session: id.session, sequence, floor }
         };
-        let call =
-            client.anywhere(|node: &C| call(node, write_id()), |node, call| local(node, call, write_id()));
+        let call = client.remotely(|node: &C| call(node, write_id()));
         let begun = inner.runtime().boot_time();
         self.end = WriteEnd::Unknown;
         match client.request(Kind::Write, self.deadline, call).await {

@@ -1,4 +1,3 @@
 //! Support for programs written against earlier releases. Nothing new belongs here.
 
 mod calls;
-pub(crate) mod local;

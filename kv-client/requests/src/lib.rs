@@ -33,7 +33,6 @@ pub use client::ttl::{Expiry, Ttl};
 pub use client::ttl::{TtlChange, TtlPlan};
 pub use client::watch::Watch;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
-pub use compat::local::{LocalAnswer, LocalCall, LocalNode};
 pub use connect::environment::SettingsError;
 #[doc(hidden)]
 pub use connect::key_source::KeySource;

@@ -1,15 +1,11 @@
 //! Configuration of the HTTP port.
 
-#![allow(deprecated, reason = "the fields for the deprecated `serve` are declared here")]
-
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use crate::compat::hooks::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users};
 use crate::memory::limits::{MEMORY_DEFAULT, REQUEST_SIZE_DEFAULT, TXN_OPS_DEFAULT};
 use crate::tls::Tls;
 use crate::tls::clients::ClientAuthorities;
@@ -70,33 +66,6 @@ pub struct Config {
     pub url: Option<String>,
     /// Time between two notices of progress for a quiet watch that asks for them. Default: 5 s.
     pub progress_interval: Duration,
-    /// Metrics of the node. Default: none, and `/metrics` has only those of the port.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub metrics: Option<Metrics>,
-    /// Size of the node's data, for clients that ask for its status. Default: none, and it is not told.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub data_size: Option<DataSize>,
-    /// Reads keys without a connection to the node, which takes less processor time. The client reads what
-    /// this does not answer. Default: none. It has no effect beside `users`, which read themselves.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub local_read: Option<LocalRead>,
-    /// Tells whether the ids of events name the cluster. A client may send them to the port of any member
-    /// next, and before format level 4 that may know only revisions. Default: none, and they do.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub event_clusters: Option<EventClusters>,
-    /// Folder with space for snapshots in the format of etcd. Default: none, and there are no such snapshots.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub folder: Option<PathBuf>,
-    /// Compactions of the store. Default: none, and they have no effect.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub compactions: Option<Arc<dyn Compactions>>,
-    /// Users of the store. Default: none, and every request is refused while the store requires users.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub users: Option<Arc<dyn Users>>,
-    /// True while the node is being started. It cannot answer then, and `/livez` does not ask it. Default:
-    /// false.
-    #[deprecated(note = "only the deprecated `serve` uses it")]
-    pub starting: Arc<AtomicBool>,
 }
 
 /// One of the addresses of a port.
@@ -153,7 +122,6 @@ impl Config {
 
     /// Creates a configuration without a token and without encryption.
     pub fn new(listen: SocketAddr) -> Self {
-        let starting = Arc::default();
         Self {
             listen,
             addresses: Vec::new(),
@@ -172,14 +140,6 @@ impl Config {
             max_request_bytes: REQUEST_SIZE_DEFAULT,
             url: None,
             progress_interval: Duration::from_secs(5),
-            metrics: None,
-            data_size: None,
-            local_read: None,
-            event_clusters: None,
-            folder: None,
-            compactions: None,
-            users: None,
-            starting,
         }
     }
 

@@ -15,10 +15,10 @@ mod election;
 #[cfg(test)]
 mod fuzzing;
 mod json;
-pub(crate) mod keys;
+mod keys;
 mod lease;
 mod operator;
-pub(crate) mod wire;
+mod wire;
 #[rustfmt::skip]
 #[allow(missing_docs, clippy::use_self, reason = "the file is made by `kv-server/http/proto`")]
 pub mod message;

@@ -8,11 +8,9 @@
 //! - `monitor`, `plain`, `etcd`: health, metrics and the page; the API for `curl`; etcd's API
 //! - `router`, `server`: the choice of a request by its path, and the sockets
 //! - `source`, `peers`: no part of the port: the client with which a cluster follows etcd, and TLS between members
-//! - `compat`: a port that is served with a client, and etcd's transactions below format level 7
 //!
 //! The port has one way to its node, `kv_port::Node`, and knows neither consensus nor storage.
 
-mod compat;
 mod config;
 mod conn;
 mod etcd;
@@ -30,8 +28,6 @@ mod source;
 mod tests;
 mod tls;
 
-#[allow(deprecated, reason = "released programs use these names")]
-pub use compat::{Compactions, DataSize, EventClusters, LocalRead, Metrics, Users, serve};
 pub use config::{Access, Address, Config, UnixAddress};
 #[doc(hidden)]
 pub use etcd::ETCD_VERSION;

@@ -117,7 +117,7 @@ impl Serving {
 }
 
 /// Opens the HTTP port of `node`, and serves it until `shutdown` completes. Must be called in a tokio runtime with
-/// timers and I/O, on which all of its work runs. The deprecated fields of `config` have no effect.
+/// timers and I/O, on which all of its work runs.
 ///
 /// # Errors
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
@@ -138,8 +138,8 @@ pub fn further_descriptors(config: &Config) -> usize {
     listeners.len() + REFUSED_CONNECTIONS_MAX + monitoring
 }
 
-pub(crate) fn limits_of(config: &Config) -> Limits {
-    Limits { connections: config.connections, memory: config.memory.max(MEMORY_MIN), ..Limits::default() }
+fn limits_of(config: &Config) -> Limits {
+    Limits { connections: config.connections, memory: config.memory.max(MEMORY_MIN) }
 }
 
 /// As [`serve_node`], with any limits.

@@ -2,7 +2,6 @@
 //!
 //! The answers of the store are tested in `kv-server/tests/it/wire`.
 
-mod adapter;
 mod addresses;
 mod budget;
 mod charges;

@@ -44,10 +44,6 @@ pub enum TlsError {
 #[derive(Debug)]
 pub struct ServedCertificate(RwLock<Arc<CertifiedKey>>);
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for ServedCertificate {}
-impl std::panic::RefUnwindSafe for ServedCertificate {}
-
 impl Tls {
     /// Checks that a port can serve with the certificate and the key.
     ///

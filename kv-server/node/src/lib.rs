@@ -11,14 +11,12 @@
 //! - `port`: the API for HTTP and gRPC
 //! - `offline`, `folder`: the data of a stopped node, and its folder before that is opened
 //! - `startup`: its way into a cluster and out of it, with advice for the operator
-//! - `compat`: what only earlier releases need
 //!
 //! This crate knows neither HTTP, S3 nor a command line, and runs unchanged in the simulation.
 
 pub mod audit;
 #[doc(hidden)]
 pub mod backup;
-mod compat;
 mod etcd_snapshot;
 #[doc(hidden)]
 pub mod folder;

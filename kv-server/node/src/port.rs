@@ -260,9 +260,6 @@ impl Node for PortNode {
     fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction> {
         self.settle(context, move |call| async move {
             let service = call.service();
-            if let Some(judged) = call.repeat(|| service.judge_compaction(call.origin(), revision)).await? {
-                return Ok(judged);
-            }
             let write = call.begin_write();
             let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
             // Watches that begin at this node should see it too. The outcome stands even if this fails.
@@ -283,10 +280,6 @@ impl Node for PortNode {
 
     fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
         Box::pin(watch::subscribe(self.clone(), context, token))
-    }
-
-    fn names_event_clusters(&self) -> bool {
-        self.service().and_then(Service::running).is_some_and(Running::names_event_clusters)
     }
 
     fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {

@@ -18,7 +18,7 @@ use rpc_core::driver::fault::{FaultySocket, LinkFaults};
 use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Config;
 use rpc_core::peer::{PathError, Peer};
-use rpc_core::rpc::{Services, context};
+use rpc_core::rpc::Services;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use rpc_core::security::Security;
 use tokio::sync::SetOnce;
@@ -116,8 +116,6 @@ pub struct Server {
     pub(crate) follow: Arc<Follow>,
     /// Set once the node has stopped, and its audit log has the last removed keys.
     pub(crate) removals_reported: Arc<SetOnce<()>>,
-    /// Set by the deprecated `called_from`.
-    pub(crate) local_caller: Option<Arc<context::Caller>>,
 }
 
 impl Server {
@@ -225,15 +223,7 @@ impl Server {
                 memory,
                 files,
             ));
-            let server = Self {
-                runtime,
-                node,
-                peer,
-                service,
-                follow,
-                removals_reported: Arc::default(),
-                local_caller: None,
-            };
+            let server = Self { runtime, node, peer, service, follow, removals_reported: Arc::default() };
 
             if let Some(memory) = options.memory {
                 server.keep_budget(Shares::of(memory), options.usage);

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use kv_client_protocol::api::{AuthError, ChangeError, Hint, KvError, Standby, no_lease};
+use kv_client_protocol::api::{AuthError, ChangeError, KvError, Standby, no_lease};
 use kv_client_requests::{Refusal, Token, TokenError};
 
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
@@ -21,8 +21,6 @@ pub enum Error {
     LeaseNotFound(u64),
     /// A new lease cannot have this id.
     LeaseExists(u64),
-    /// The request needs a format level that these members do not support yet.
-    NotUpdated(Vec<Hint>),
     /// The text is not the token of a write.
     NoToken(TokenError),
     /// This port cannot serve the request. The text says what to do instead.
@@ -88,7 +86,7 @@ impl From<KvError> for Error {
     }
 }
 
-/// Returns the error as the UDP protocol has it. Released clients compare these sentences.
+/// Returns the error as the UDP protocol has it. Clients compare these sentences.
 impl From<Error> for KvError {
     fn from(error: Error) -> Self {
         let reason = match error {
@@ -99,13 +97,6 @@ impl From<Error> for KvError {
             Error::LeaseNotFound(lease) => no_lease(lease),
             Error::LeaseExists(lease) => {
                 format!("the id {lease:x} is not free: a lease has it, or the store gives it itself")
-            }
-            Error::NotUpdated(members) => {
-                let names: Vec<_> = members.iter().map(Hint::to_string).collect();
-                format!(
-                    "every member must run a version that supports this, and answer once: {} did not",
-                    names.join(", ")
-                )
             }
             Error::NoToken(error) => format!("this is not the token of a write: {error}"),
             Error::Unsupported(advice) => advice.to_owned(),
@@ -160,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn released_clients_recognize_the_errors_on_the_wire() {
+    fn clients_recognize_the_errors_on_the_wire() {
         let wire = KvError::from;
         assert_eq!(wire(Error::LeaseNotFound(0x1f)).missing_lease(), Some(0x1f));
         assert_eq!(

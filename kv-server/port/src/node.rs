@@ -48,40 +48,25 @@ pub trait Node: Send + Sync {
 
     /// Returns a sentence while the disk does not complete its syncs, or the audit file is blocked. [`Node::health`] passes
     /// then, because a restart would not help.
-    #[doc(hidden)]
-    fn disk_stall(&self) -> Option<String> {
-        None
-    }
+    fn disk_stall(&self) -> Option<String>;
 
     /// Checks that the node has had the cluster's data, and has not failed since. Reads check this themselves.
     ///
     /// # Errors
     /// Fails with a refusal that clients repeat.
-    #[doc(hidden)]
-    fn check_data(&self) -> Result<(), Error> {
-        Ok(())
-    }
+    fn check_data(&self) -> Result<(), Error>;
 
     /// Returns the ids of the members for whose lack of space this node's writes are refused.
     fn alarms(&self) -> Answer<Vec<u64>>;
 
     /// Returns the alarms that last until they are disarmed, as far as the node knows.
-    #[doc(hidden)]
-    fn raised_alarms(&self) -> Vec<Raised> {
-        Vec::new()
-    }
+    fn raised_alarms(&self) -> Vec<Raised>;
 
     /// Raises or disarms such an alarm, and returns whether that was a change. A repetition does no harm.
-    #[doc(hidden)]
-    fn change_alarm(&self, _context: RequestContext, _alarm: Raised, _is_raised: bool) -> Answer<bool> {
-        Box::pin(ready(Err(Error::Unsupported("this port cannot raise alarms"))))
-    }
+    fn change_alarm(&self, context: RequestContext, alarm: Raised, is_raised: bool) -> Answer<bool>;
 
     /// Returns a sentence for each member that runs, but that the node cannot reach.
-    #[doc(hidden)]
-    fn unreachable(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn unreachable(&self) -> Vec<String>;
 
     /// Returns whether the cluster has removed the node.
     fn is_removed(&self) -> bool;
@@ -99,10 +84,7 @@ pub trait Node: Send + Sync {
     fn member(&self, address: String) -> Answer<(Status, Option<String>)>;
 
     /// Returns the last minute of all members. Only for operators.
-    #[doc(hidden)]
-    fn cluster_load(&self, _context: RequestContext) -> Answer<ClusterLoad> {
-        Box::pin(ready(Err(Error::Unsupported("this port cannot report the load: use kv-client"))))
-    }
+    fn cluster_load(&self, context: RequestContext) -> Answer<ClusterLoad>;
 
     /// Returns the state of the backups as the member at `address` knows it, or this node without an address; `None` if
     /// it makes none.
@@ -122,10 +104,8 @@ pub trait Node: Send + Sync {
     fn roster(&self) -> Answer<Roster>;
 
     /// Waits until the node has applied all that a quorum has committed. Fails if it reaches none.
-    #[doc(hidden)]
-    fn catch_up(&self) -> Answer<()> {
-        Box::pin(ready(Ok(())))
-    }
+    fn catch_up(&self) -> Answer<()>;
+
     /// Returns the id of the member to which a node belongs.
     fn member_id(&self, node: u64) -> u64;
 
@@ -175,9 +155,6 @@ pub trait Node: Send + Sync {
     /// Returns a subscription without watches. It creates one only while `token` is valid, if the client has one.
     fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>>;
 
-    /// Returns whether the ports of all members know ids of events that name the cluster.
-    fn names_event_clusters(&self) -> bool;
-
     /// Writes exactly once.
     fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply>;
 
@@ -214,9 +191,7 @@ pub trait Node: Send + Sync {
     fn requires_users(&self) -> bool;
 
     /// Returns whether the rights of a client are checked, as far as the node knows. Those of a user with a key always are.
-    fn limits(&self, _caller: &Caller) -> bool {
-        self.requires_users()
-    }
+    fn limits(&self, caller: &Caller) -> bool;
 
     /// Returns the client that shows a credential. Fails with [`Error::Auth`] if a user is needed and the credential
     /// names none, and with other errors if the node cannot tell now.

@@ -94,7 +94,7 @@ pub struct Head {
     pub revision: u64,
     /// Number of the last log entry of a cluster of this store, which makes its lease ids of them; 0 for etcd.
     pub entry: u64,
-    /// Branches of its log; empty for etcd, and below format level 8.
+    /// Branches of its log; empty for etcd.
     #[serde(default)]
     pub lineage: Lineage,
 }

@@ -49,9 +49,7 @@ pub trait Subscription: Send {
 
     /// Returns up to `count_max` other watches whose next update is the same as the last one, and counts that as taken.
     /// Many watches of the same keys thus need only one turn.
-    fn take_alike(&mut self, _count_max: usize) -> Vec<i64> {
-        Vec::new()
-    }
+    fn take_alike(&mut self, count_max: usize) -> Vec<i64>;
 
     /// Reads a page of the last update. Each call returns the same changes. Fails with `Compacted` if the node no
     /// longer has them. The read takes a turn of the node, so it must be polled to its end, or dropped.

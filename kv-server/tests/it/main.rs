@@ -29,7 +29,6 @@ mod last_minute;
 mod library;
 #[cfg(feature = "http")]
 mod load;
-mod local;
 mod logins;
 mod lost_history;
 #[cfg(feature = "http")]

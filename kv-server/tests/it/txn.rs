@@ -114,24 +114,11 @@ fn serializable_reads_include_the_writes_that_their_node_has_answered() {
 
 #[test]
 fn a_transaction_that_names_a_forbidden_key_is_refused_as_a_whole() {
-    refuse_forbidden_keys(None);
-}
-
-#[test]
-fn an_earlier_format_checks_all_rights_before_it_asks_for_a_translation() {
-    refuse_forbidden_keys(Some(6));
-}
-
-fn refuse_forbidden_keys(level_max: Option<u8>) {
-    on_cluster(4505, 1, async move |cluster: Cluster| {
-        cluster.crash(1);
-        cluster.wipe(1);
-        cluster.start_holding(1, level_max).await;
+    on_cluster(4505, 1, async |cluster: Cluster| {
         let leader = cluster.leader(&[1]).await;
         add(&cluster.library(), "writer", "a", Access::Write).await;
         enable(&cluster.library()).await;
         let mut port = Port::of(&cluster, leader);
-        port.perform(Txn::of(Op::Range(range("a")))).await.expect("reads need no translation");
         port.context.login = Caller::User("writer".to_owned()).into();
         let with = |op| Txn { success: vec![put("a1", "x"), op], ..Txn::default() };
         let previous = Put { key: key("a2"), value: Some(key("x")), lease: Some(0), previous: true };
@@ -149,8 +136,7 @@ fn refuse_forbidden_keys(level_max: Option<u8>) {
             assert_eq!(error.auth(), Some(AuthError::PermissionDenied));
         }
         assert_eq!(cluster.get(leader, "a1").await, None);
-        let allowed = port.perform(with(delete("a3", false))).await;
-        assert_eq!(allowed.err(), level_max.map(|_| TxnError::NeedsTranslation));
+        assert_eq!(port.perform(with(delete("a3", false))).await.err(), None);
     });
 }
 

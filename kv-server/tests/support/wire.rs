@@ -31,10 +31,9 @@ pub(crate) mod grpc_client;
 #[path = "../../http/src/tests/http_client.rs"]
 pub(crate) mod http_client;
 
-/// Format level at which the nodes hold their cluster, and the level that must be in force then. At level 6, the port
-/// translates etcd's transactions.
-const LEVELS: [(Option<u8>, u8); 2] = [(None, 11), (Some(6), 6)];
-/// Revision at the start of a test. That of a new cluster depends on its level.
+/// Format level at which the nodes hold their cluster, and the level that must be in force then.
+const LEVELS: [(Option<u8>, u8); 2] = [(None, 11), (Some(10), 10)];
+/// Revision at the start of a test.
 const START_REVISION: u64 = 10;
 /// Node that waits to be added, if a test starts it.
 pub(crate) const JOINER: u64 = 9;
@@ -73,7 +72,6 @@ fn at_each_level(nodes: &'static [u64], configure: fn(&mut Config), test: Test) 
         let test = Arc::clone(&test);
         simulate(1, nodes.len() as u64, configure_node, async move |cluster: Cluster| {
             found(&cluster, nodes, hold).await;
-            // A cluster that is held begins at level 0.
             let has_level = async || (cluster.server(1).node().level() == level).then_some(());
             cluster.eventually("the format level", has_level).await;
             let port = Port::open(cluster.clone(), level, configure);
@@ -126,14 +124,23 @@ impl Port {
     pub(crate) fn open(cluster: Cluster, level: u8, configure: fn(&mut Config)) -> Self {
         let node = PortNode::new(cluster.runtime(1), Some(Box::new(SimProcess)));
         node.start(&cluster.server(1));
+        Self::serve(cluster.runtime(1), node, cluster, level, configure)
+    }
 
+    /// Opens the port of `node`, with its tasks in `runtime`.
+    pub(crate) fn serve(
+        runtime: Runtime,
+        node: PortNode,
+        cluster: Cluster,
+        level: u8,
+        configure: fn(&mut Config),
+    ) -> Self {
         let mut config = Config::new((Ipv4Addr::LOCALHOST, 2379).into());
         configure(&mut config);
         let (listener, connections) = mpsc::unbounded_channel();
         let (stop, stopped) = oneshot::channel();
         let shutdown = Box::pin(async { drop(stopped.await) });
-        let serving =
-            serve_streams(cluster.runtime(1), config, Arc::new(node.clone()), connections, shutdown).unwrap();
+        let serving = serve_streams(runtime, config, Arc::new(node.clone()), connections, shutdown).unwrap();
         Self { runtime: cluster.clock.clone(), cluster, level, node, listener, serving, stop }
     }
 
@@ -202,12 +209,12 @@ impl Port {
     }
 }
 
-/// Process of a simulated node. It knows only the size of its data.
+/// Process of a simulated node. It has one metric, and knows the size of its data.
 pub(crate) struct SimProcess;
 
 impl Process for SimProcess {
     fn metrics(&self, _: &Server) -> String {
-        String::new()
+        "up 1\n".to_owned()
     }
 
     fn data_size(&self) -> Option<u64> {

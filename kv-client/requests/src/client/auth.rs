@@ -41,6 +41,6 @@ impl Write {
             let change = change.clone();
             node.auth_change(AuthChangeRequest { cluster, session, sequence, floor, change })
         };
-        self.settle(call, |_, _, _| None, |_| None).await
+        self.settle(call, |_| None).await
     }
 }

@@ -16,7 +16,6 @@ use crate::api::{
     RenewRequest, Renewed, TXN_SIZE_MAX, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Write, WriteId};
-use crate::compat::local::{LocalCall, LocalNode};
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::request::retry::Kind;
 use crate::token::Token;
@@ -200,11 +199,7 @@ impl Write {
                 None => KvStoreClient::from(node).commit(request),
             }
         };
-        let local = |node: &dyn LocalNode, mut call: LocalCall, names| {
-            call.meta.extra.extend(is_bound.then(|| (BOUND_LEASE, Bytes::new())));
-            node.commit(call, request(names), terms())
-        };
-        self.settle(call, local, leader).await
+        self.settle(call, leader).await
     }
 
     async fn send_increments(
@@ -223,7 +218,7 @@ impl Write {
             };
             if options.is_bound { call.extra(BOUND_LEASE, Bytes::new()) } else { call }
         };
-        self.settle(call, |_, _, _| None, |it: &IncrementAnswer| it.answer.leader.as_ref()).await
+        self.settle(call, |it: &IncrementAnswer| it.answer.leader.as_ref()).await
     }
 }
 

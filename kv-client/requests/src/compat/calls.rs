@@ -2,17 +2,15 @@
 //!
 //! `range`, `watch`, `changes` and `txn` send the requests of the first protocol, which every version of the server has.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::local::LocalNode;
 use crate::api::{
     ChangesReply, ChangesRequest, KeyRange, KvClient, KvStoreClient, RangeReply, RangeRequest, Terms,
     Transaction, Txn, WatchReply, WatchRequest, WriteOp,
 };
 use crate::client::store::CommitOutcome;
 use crate::client::watch::Watch;
-use crate::client::{Builder, Client, Write};
+use crate::client::{Client, Write};
 use crate::outcome::{Outcome, Refusal};
 use crate::request::retry::Kind;
 
@@ -58,7 +56,7 @@ impl Client {
         request.keys.check()?;
         let wait = Duration::from_millis(request.wait_ms.into());
         let remote = |node: &KvStoreClient| node.changes(request.clone());
-        self.ask_anywhere(Kind::Waiting(wait), remote, |node, call| node.changes(call, request.clone())).await
+        self.ask(Kind::Waiting(wait), remote).await
     }
 
     /// Changes several keys at one revision if all conditions hold; otherwise changes none.
@@ -95,16 +93,5 @@ impl Write {
     #[deprecated(note = "use `commit(transaction).with_bound_lease()`")]
     pub async fn commit_bound(self, transaction: Transaction) -> CommitOutcome {
         self.commit(transaction).with_bound_lease().await
-    }
-}
-
-impl Builder {
-    /// Gives writes and [`Client::next_changes`] for the first endpoint to its node directly, which runs in this
-    /// process. That endpoint must be an IP address.
-    #[deprecated(note = "the port is a part of the node: run `kv-server` with `--http`")]
-    #[must_use]
-    pub fn local(mut self, node: Arc<dyn LocalNode>) -> Self {
-        self.parts.local = Some(node);
-        self
     }
 }

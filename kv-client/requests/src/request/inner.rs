@@ -16,7 +16,6 @@ use tokio::sync::Notify;
 use super::router::{Router, SUSPICION};
 use super::session::{SessionId, Sessions};
 use crate::api::{CloseRequest, Hint, KvClient, KvQuorumClient};
-use crate::compat::local::LocalNode;
 use crate::endpoint::Endpoint;
 
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -68,8 +67,6 @@ pub(crate) struct Parts {
     pub(crate) is_timeout_strict: bool,
     /// The peer is closed when the client is dropped.
     pub(crate) owns_peer: bool,
-    /// Node at the first endpoint, if it runs in this process.
-    pub(crate) local: Option<Arc<dyn LocalNode>>,
 }
 
 impl Inner {
@@ -130,14 +127,6 @@ impl Inner {
                 let _ = node.close_session(request).deadline(deadline).once().await;
             }
         }
-    }
-
-    /// Returns the node at `address`, if it runs in this process.
-    pub(crate) fn local(&self, address: SocketAddr) -> Option<&dyn LocalNode> {
-        self.parts
-            .local
-            .as_deref()
-            .filter(|_| self.endpoints().first().and_then(Endpoint::literal) == Some(address))
     }
 
     /// Returns the addresses of `name` (`host:port`) that this client's socket can reach.

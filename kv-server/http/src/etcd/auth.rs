@@ -43,13 +43,11 @@ pub(crate) async fn authenticate(
 pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<AuthStatusResponse, Fault> {
     let header = Some(recent(gateway).await?);
     let has_token = gateway.site.plain_guard.has_token();
-    match gateway.auth(AuthQuestion::Status).await {
-        Ok(AuthAnswer::Status { enabled, revision }) => {
+    match gateway.auth(AuthQuestion::Status).await? {
+        AuthAnswer::Status { enabled, revision } => {
             Ok(AuthStatusResponse { header, enabled: enabled || has_token, auth_revision: revision })
         }
-        Err(refusal) if gateway.node.requires_users() => Err(refusal.into()),
-        // A node of an earlier version has no users.
-        _ => Ok(AuthStatusResponse { header, enabled: has_token, auth_revision: 0 }),
+        _ => Err(foreign()),
     }
 }
 

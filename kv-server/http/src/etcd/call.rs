@@ -58,15 +58,6 @@ pub(crate) async fn recent(gateway: &Gateway) -> Result<ResponseHeader, Fault> {
     Ok(ResponseHeader { revision: int(gateway.node.revision()), ..identity.node })
 }
 
-/// Returns the present revision.
-///
-/// # Errors
-/// Fails if `revision` does not exist yet.
-pub(crate) async fn present_after(gateway: &Gateway, revision: u64) -> Result<u64, Fault> {
-    let present = gateway.present().await?.revision;
-    if revision > present { Err(Fault::future_revision()) } else { Ok(present) }
-}
-
 /// Commits a transaction that has both branches.
 pub(crate) async fn commit(gateway: &Gateway, transaction: Transaction) -> Result<Performed, Fault> {
     commit_with(gateway, transaction, None).await

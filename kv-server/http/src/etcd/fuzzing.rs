@@ -22,10 +22,6 @@ use super::wire::fault::Fault;
 use super::wire::grpc;
 use super::wire::inbox::boundary;
 use super::wire::parts::Shape;
-use crate::compat::translation::kept::Kept;
-use crate::compat::translation::plan::Plan;
-use crate::compat::translation::scan::Query;
-use crate::compat::translation::swap::Swap;
 use crate::memory::json_size::JsonSize;
 use crate::memory::limits::PARTS_MAX;
 
@@ -137,8 +133,6 @@ fn mutated_transactions_are_charged_for_all_their_elements_or_refused() {
     fuzz(Shape::Transaction, &TRANSACTIONS, |request: TxnRequest, charged| {
         assert!(elements(&request) <= charged, "{charged} elements are charged for {request:?}");
         let _ = super::keys::request::txn(&request, 128);
-        let _ = Swap::of(&request);
-        let _ = Plan::new(request, &Kept::default());
     });
 }
 
@@ -147,7 +141,6 @@ fn other_mutated_requests_are_read_back_or_refused() {
     let range = r#"{"key":"YQ==","rangeEnd":"AA==","limit":"5","sort_target":"VALUE","min_mod_revision":3}"#;
     fuzz(Shape::Flat, &[range], |request: RangeRequest, _| {
         let _ = super::keys::request::range(&request);
-        let _ = Query::try_from(request);
     });
     fuzz(Shape::Flat, &WATCHES, |request: WatchRequest, _| {
         drop(request.create_request.map(Watcher::try_from))

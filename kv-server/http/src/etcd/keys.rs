@@ -2,7 +2,6 @@
 
 pub(super) mod answer;
 pub(super) mod compaction;
-pub(crate) mod fallback;
 pub(super) mod hash;
 pub(super) mod kv;
 pub(super) mod request;

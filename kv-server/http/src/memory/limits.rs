@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
-
 /// Maximum numbers of things that exist at the same time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     /// Connections. Requests on further ones are answered with status 503.
     pub(crate) connections: usize,
-    /// Watches of all streams. Further ones are canceled. Only the deprecated adapter has a limit besides the memory.
-    pub(crate) watches: usize,
     /// Size of the memory budget in bytes.
     pub(crate) memory: usize,
 }
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { connections: 512, watches: Semaphore::MAX_PERMITS, memory: MEMORY_DEFAULT }
+        Self { connections: 512, memory: MEMORY_DEFAULT }
     }
 }
 
@@ -84,9 +80,6 @@ pub(crate) const MESSAGE_SIZE_MAX: usize = 64 * 1024;
 pub(crate) const HEAD_SIZE_MAX: usize = 64 * 1024;
 /// Maximum size in bytes of unfinished headers of HTTP/1 that [`CONNECTION_COST`] covers.
 pub(crate) const SMALL_HEAD_SIZE_MAX: usize = 8 * 1024;
-/// Maximum size in bytes of the keys and values that are collected for one answer of a translated
-/// request, because it is sorted, filtered or that of a transaction.
-pub(crate) const COLLECTED_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Returns the flow-control window of a request of HTTP/2 in bytes. `backlog` is the size of the share that
 /// is charged one window for each body that waits. The protocol begins with a window of 64 KiB.

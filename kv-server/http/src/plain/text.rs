@@ -64,10 +64,10 @@ pub(super) fn item(item: &Item, revision: u64) -> String {
     json(&Listed { entry, rev: revision, mod_rev: modified, create_rev: created, version, lease }) + "\n"
 }
 
-/// Returns changes as server-sent events, whose ids name the cluster if it is given. The id stands at the
+/// Returns changes as server-sent events, whose ids name the cluster. The id stands at the
 /// last event of each revision, so that a client that continues after an id misses no other key of the same
 /// transaction. If the last revision `is_continued` by further changes, it gets no id yet.
-pub(super) fn events(changes: &[Change], cluster: Option<u128>, is_continued: bool) -> String {
+pub(super) fn events(changes: &[Change], cluster: u128, is_continued: bool) -> String {
     let mut text = String::new();
     for (index, change) in changes.iter().enumerate() {
         let is_last = changes.get(index + 1).map_or(!is_continued, |next| next.revision != change.revision);
@@ -107,9 +107,9 @@ mod tests {
             previous: None,
         };
         let changes = [change(b"a", Some(&item), 5), change(b"\xff", None, 5), change(b"b", None, 6)];
-        let (five, six) = (event_id::text(5, Some(1)), event_id::text(6, Some(1)));
+        let (five, six) = (event_id::text(5, 1), event_id::text(6, 1));
         assert_eq!(
-            events(&changes, Some(1), false),
+            events(&changes, 1, false),
             format!(
                 "data: {{\"event\":\"put\",\"key\":\"a\",\"value\":\"1\\n2\",\"rev\":5}}\n\n\
                  id: {five}\ndata: {{\"event\":\"delete\",\"key_b64\":\"/w==\",\"rev\":5}}\n\n\
@@ -117,7 +117,7 @@ mod tests {
             )
         );
         assert!(
-            !events(&changes[..2], None, true).contains("id:"),
+            !events(&changes[..2], 1, true).contains("id:"),
             "a client would continue after the revision"
         );
     }

@@ -164,9 +164,8 @@ impl Events {
     }
 
     async fn add(&mut self, pages: &[Page]) -> Result<(), Error> {
-        let cluster = self.gateway.node.names_event_clusters().then_some(self.cluster);
         for (index, page) in pages.iter().enumerate() {
-            let format = Format::Events { cluster, is_continued: index + 1 < pages.len() };
+            let format = Format::Events { cluster: self.cluster, is_continued: index + 1 < pages.len() };
             if index == 0 {
                 // If the changes are gone, the stream can still say so.
                 self.sender.prepare(*page, format).await?;

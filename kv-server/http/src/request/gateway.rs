@@ -4,6 +4,7 @@ use std::future::{Future, pending};
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kv_client::api::{
@@ -16,7 +17,7 @@ use kv_port::answers::Reader;
 use kv_port::watch::{Selection, Subscription, Update, Watch};
 use kv_port::{Answer, Commit, Error, MemberError, Node, RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
+use tokio::sync::SetOnce;
 
 use super::deadline::Deadline;
 use super::events::PageCache;
@@ -69,8 +70,7 @@ pub(crate) struct Shared {
     pub(crate) members: Members,
     pub(crate) leader: Leader,
     pub(crate) traffic: Traffic,
-    watches: Arc<Semaphore>,
-    watches_max: usize,
+    watch_count: Arc<AtomicUsize>,
     closing: Arc<SetOnce<()>>,
 }
 
@@ -94,10 +94,16 @@ pub(crate) struct Site {
     pub(crate) split_horizon: bool,
 }
 
-/// Place of a watch among those of the port, and its memory.
+/// Memory of a watch. The watch counts as open until this is dropped.
 pub(crate) struct WatchPermit {
-    _slot: OwnedSemaphorePermit,
+    watch_count: Arc<AtomicUsize>,
     _charge: Charge,
+}
+
+impl Drop for WatchPermit {
+    fn drop(&mut self) {
+        self.watch_count.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 impl Gateway {
@@ -120,8 +126,7 @@ impl Gateway {
             budget,
             runtime,
             site,
-            watches: Arc::new(Semaphore::new(limits.watches)),
-            watches_max: limits.watches,
+            watch_count: Arc::default(),
             closing,
         };
         let login = Caller::Anyone.into();
@@ -335,17 +340,18 @@ impl Gateway {
         }
     }
 
-    /// Reserves a place for a watch of the client; `None` if there are too many.
+    /// Reserves the memory for a watch of the client; `None` if the budget has no room for it.
     pub(crate) fn reserve_watch(&self, keys: &KeyRange) -> Option<WatchPermit> {
         // The node keeps the bounds once more, as those of its rows.
         let size = WATCH_COST + 2 * (keys.from.len() + keys.to.as_ref().map_or(0, |to| to.len()));
         let charge = self.budget.take(Share::Connections, self.address?, size).ok()?;
-        Some(WatchPermit { _slot: Arc::clone(&self.watches).try_acquire_owned().ok()?, _charge: charge })
+        self.watch_count.fetch_add(1, Ordering::Relaxed);
+        Some(WatchPermit { watch_count: Arc::clone(&self.watch_count), _charge: charge })
     }
 
     /// Returns the number of open watches.
     pub(crate) fn watches(&self) -> usize {
-        self.watches_max - self.watches.available_permits()
+        self.watch_count.load(Ordering::Relaxed)
     }
 
     /// Completes when the port is closed.

@@ -177,6 +177,25 @@ async fn messages_that_back_up_are_charged() {
 }
 
 #[tokio::test]
+async fn a_watch_beyond_the_budget_is_refused_and_the_others_go_on() {
+    let port = small_port().await;
+    let (requests, mut answers) = GrpcClient::new(&port).await.open(WATCH, &watch("a")).await;
+    assert!(answers.next::<WatchResponse>().await.unwrap().created);
+    let refused = loop {
+        requests.send(&watch(vec![1; 4_000]));
+        let answer = answers.next::<WatchResponse>().await.unwrap();
+        if answer.canceled {
+            break answer;
+        }
+    };
+    assert_eq!(refused.watch_id, -1);
+    assert!(refused.cancel_reason.contains("too many watches"), "{refused:?}");
+
+    port.put("a", "1").await;
+    assert_eq!(answers.next::<WatchResponse>().await.unwrap().events.len(), 1);
+}
+
+#[tokio::test]
 async fn large_headers_are_charged_while_they_arrive() {
     let port = small_port().await;
     let http1 = format!("GET /kv/a HTTP/1.1\r\nhost: localhost\r\na: {}", "x".repeat(40_000));

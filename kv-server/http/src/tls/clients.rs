@@ -28,9 +28,6 @@ pub struct ClientAuthorities {
     refusals: RefusalLog,
 }
 
-// Released versions had this from the locks of `std`.
-impl std::panic::RefUnwindSafe for ClientAuthorities {}
-
 /// Certificate that the client of a connection has shown. Its requests carry it as an extension.
 #[derive(Clone, Debug)]
 pub(crate) enum ClientCertificate {

@@ -10,7 +10,7 @@ use kv_client_protocol::api::{
 };
 use kv_client_requests::load::{ClusterLoad, Missing};
 use kv_port::{Error, MemberError};
-use rpc_core::rpc::{CallError, Code, Remote};
+use rpc_core::rpc::{CallError, Remote};
 
 use super::handle::Call;
 use super::repeat::Failure;
@@ -44,8 +44,6 @@ pub(super) async fn member(call: Call, address: String) -> Result<(Status, Optio
     match KvHttpClient::new(remote).http_address().timeout(ANSWER_TIME_MAX).once().await {
         Ok(answer) => Ok((status, answer.url)),
         Err(CallError::Method(never)) => match never {},
-        // Earlier versions do not tell it.
-        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok((status, None)),
         Err(CallError::Rpc(error)) => Err(unreachable(&error.message)),
     }
 }
@@ -62,8 +60,6 @@ pub(super) async fn backup_status(
     match member.backup_status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => Ok(status),
         Err(CallError::Method(error)) => Err(error.into()),
-        // Earlier versions make no backups.
-        Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Ok(None),
         Err(CallError::Rpc(error)) => Err(Error::Unreachable(format!("{address}: {}", error.message))),
     }
 }

@@ -8,7 +8,6 @@ use kv_port::{RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
-use crate::service::Running;
 
 /// Performs a transaction, in the task of its caller if that has one.
 pub(super) fn perform(
@@ -36,14 +35,8 @@ async fn read(call: Call, txn: Txn) -> Result<Performed, TxnError> {
 }
 
 async fn write(call: Call, txn: Txn) -> Result<Performed, TxnError> {
-    let service = call.service();
-    if !service.running().is_some_and(Running::writes_txns) {
-        // Boxed so that the frequent requests are small.
-        Box::pin(call.repeat(|| service.check_txn(call.origin(), &txn))).await?;
-        return Err(TxnError::NeedsTranslation);
-    }
-
     match write_once(&call, &txn).await {
+        // Boxed so that the frequent requests are small.
         Err(TxnError::Outpaced) => Box::pin(write_again(&call, &txn)).await,
         settled => settled,
     }

@@ -159,8 +159,6 @@ pub enum TxnError {
         /// Revision of its changes.
         revision: u64,
     },
-    /// The client has the rights for the transaction, but the node cannot perform it in this form.
-    NeedsTranslation,
 }
 
 impl<E: Into<WriteError>> From<E> for TxnError {

@@ -187,14 +187,7 @@ fn a_client_may_choose_the_id_of_its_lease() {
         assert_eq!(port.etcd("/v3/lease/grant", grant).await.0, 200);
 
         let (status, negative) = port.etcd("/v3/lease/grant", r#"{"TTL":5,"ID":"-7"}"#).await;
-        if port.level >= 7 {
-            assert_eq!((status, &negative["ID"]), (200, &json!("-7")));
-        } else {
-            assert!(
-                status == 400 && negative.to_string().contains("needs format level 7"),
-                "{status} {negative}"
-            );
-        }
+        assert_eq!((status, &negative["ID"]), (200, &json!("-7")));
     });
 }
 

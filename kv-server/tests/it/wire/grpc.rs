@@ -148,7 +148,6 @@ fn revisions_before_a_compaction_are_refused() {
     });
 }
 
-/// The port collects at most 8 MiB for a translated request.
 #[test]
 fn an_answer_may_be_larger_than_the_memory_for_it() {
     on_port(async |port: Port| {
@@ -220,13 +219,11 @@ fn refused_requests_have_the_codes_and_texts_of_etcd() {
     });
 }
 
-/// Below level 7, a node must run before it is added, and votes as soon as it has the state.
 #[test]
 fn members_are_added_promoted_and_removed() {
     on_port(async |port: Port| {
         let client = GrpcClient::new(&port).await;
-        let has_roster = port.level >= 7;
-        let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: has_roster };
+        let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
         let learners =
             |members: &[Member]| members.iter().map(|it| (it.id, it.is_learner)).collect::<Vec<_>>();
 
@@ -234,15 +231,15 @@ fn members_are_added_promoted_and_removed() {
         let url = format!("http://{}", address(JOINER));
         let added: MemberAddResponse = call(&client, "Cluster/MemberAdd", &add(&url)).await.unwrap();
         let Member { id, peer_urls, .. } = added.member.unwrap();
-        assert_eq!(peer_urls, [if has_roster { url } else { url.replace("http", "udp") }]);
-        assert_eq!(learners(&added.members), [(1, false), (id, has_roster)]);
+        assert_eq!(peer_urls, [url]);
+        assert_eq!(learners(&added.members), [(1, false), (id, true)]);
 
         let member = MemberRequest { id };
         let promote = || call::<MemberListResponse>(&client, "Cluster/MemberPromote", &member);
         let voting = port.cluster.eventually("a promotion", async || promote().await.ok()).await;
         assert_eq!(learners(&voting.members), [(1, false), (id, false)]);
         let no_learner = (9, "etcdserver: can only promote a learner member".to_owned());
-        assert_eq!(promote().await.err(), has_roster.then_some(no_learner));
+        assert_eq!(promote().await.err(), Some(no_learner));
 
         let (_, left) = port.etcd("/v3/cluster/member/remove", &format!(r#"{{"ID": "{id}"}}"#)).await;
         assert_eq!(left["members"].as_array().map(Vec::len), Some(1), "{left}");
@@ -257,8 +254,7 @@ fn members_are_added_promoted_and_removed() {
         assert_eq!(invalid, (3, "etcdserver: given member URLs are invalid".to_owned()));
         let absent =
             call::<MemberAddResponse>(&client, "Cluster/MemberAdd", &add("http://127.0.0.1:7307")).await;
-        let text = "etcdserver: no node answers at 127.0.0.1:7307: start it with --join first";
-        assert_eq!(absent.err(), (!has_roster).then(|| (9, text.to_owned())));
+        assert_eq!(absent.err(), None, "a member may be added before its node runs");
     });
 }
 

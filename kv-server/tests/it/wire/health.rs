@@ -1,4 +1,6 @@
-//! Probes of health.
+//! Probes of health, and metrics.
+
+use kv_server::port::PortNode;
 
 use crate::support::cluster::{Cluster, on_cluster};
 use crate::support::wire::{Port, on_leader_of_three, on_port};
@@ -46,6 +48,7 @@ fn a_node_without_a_leader_passes_the_checks_of_itself() {
         assert_eq!(probe(&port, "/health").await.1, r#"{"health":"false","reason":"RAFT NO LEADER"}"#);
         let (_, report) = probe(&port, "/readyz").await;
         assert!(report.contains("[+]serializable_read ok\n[-]linearizable_read failed: "), "{report}");
+        assert!(report.contains("it must be a member, and a majority must run"), "{report}");
     });
 }
 
@@ -79,5 +82,35 @@ fn a_node_without_the_data_is_alive_and_answers_no_read() {
         {
             assert_eq!(probe(&port, path).await.0, 503, "{path}");
         }
+    });
+}
+
+#[test]
+fn a_node_is_alive_while_it_starts_but_not_while_it_hangs() {
+    on_cluster(1, 1, async |cluster: Cluster| {
+        cluster.leader(&[1]).await;
+        // The port has its own runtime, so that it answers while the node is paused.
+        let node = PortNode::new(cluster.clock.clone(), None);
+        let port = Port::serve(cluster.clock.clone(), node, cluster.clone(), 0, |_| {});
+        assert_eq!(probe(&port, "/livez").await.0, 200);
+
+        port.node.start(&cluster.server(1));
+        assert_eq!(probe(&port, "/livez").await.0, 200);
+        cluster.world.pause(1);
+        let (status, report) = probe(&port, "/livez").await;
+        assert!(status == 503 && report.starts_with("[-]serializable_read failed: "), "{status} {report}");
+        cluster.world.resume(1);
+    });
+}
+
+#[test]
+fn metrics_have_those_of_the_node_and_end_once() {
+    on_port(async |port: Port| {
+        port.plain("GET", "/kv/%3Cb%3E", "").await;
+        port.plain("GET", "/no-such-path", "").await;
+        let (_, text) = probe(&port, "/metrics").await;
+        assert!(text.starts_with("up 1\n") && text.ends_with("\n# EOF\n"), "{text}");
+        assert!(text.contains("kv_http_requests_total{api=\"plain\",status=\"404\"} 2\n"), "{text}");
+        assert!(text.contains("kv_http_request_seconds_count{api=\"plain\"} 2\n"), "{text}");
     });
 }

@@ -118,12 +118,10 @@ fn keys_are_listed_line_by_line() {
 fn changes_are_server_sent_events() {
     on_port(async |port: Port| {
         port.put("a", "11").await;
-        // The history of a held cluster begins with its switch from level 0.
-        let start = if port.level >= 7 { "0" } else { "10" };
         let response = port
             .client()
             .await
-            .begin("GET", "/watch/a", &[("last-event-id", start)], bytes::Bytes::new().into())
+            .begin("GET", "/watch/a", &[("last-event-id", "0")], bytes::Bytes::new().into())
             .await;
         let headers = response.headers();
         assert_eq!(headers["content-type"], "text/event-stream");
@@ -143,7 +141,7 @@ fn changes_are_server_sent_events() {
         port.put("a", "13").await;
         assert_eq!(events.part().await.unwrap(), event(13));
 
-        // A client continues after the last event, which an earlier version called by its revision alone.
+        // A client continues after the last event, which it may also name by its revision alone.
         for last in [id(11, cluster), "11".to_owned()] {
             let headers = [("last-event-id", last.as_str())];
             let response =
@@ -345,10 +343,6 @@ fn bodies_that_are_too_large_are_refused() {
 fn a_post_increments_a_number() {
     on_port(async |port: Port| {
         assert_eq!(port.plain("POST", "/kv/n", "value").await.status, 405);
-        if port.level < 9 {
-            let refused = port.plain("POST", "/kv/n?increment=1", "").await;
-            return assert_eq!(refused.header("kv-outcome"), "not_committed");
-        }
         for (by, value) in [("5", 5), ("+1", 6), ("-8", -2)] {
             let answer = port.plain("POST", &format!("/kv/n?increment={by}"), "").await;
             assert_eq!((answer.header("kv-outcome"), &answer.json()["value"]), ("committed", &json!(value)));

@@ -7,7 +7,7 @@ use crate::support::wire::http_client::Lines;
 use crate::support::wire::watches::next;
 use crate::support::wire::{Port, on_port};
 
-/// The revisions are larger than an answer over UDP (4 MiB), and than what the port collects (8 MiB).
+/// The revisions are larger than an answer over UDP (4 MiB).
 #[test]
 fn previous_values_are_complete_however_large_their_revision_is() {
     on_port(async |port: Port| {

@@ -1,4 +1,4 @@
-//! Requests about keys. The node performs each as a transaction, unless it asks for a translation.
+//! Requests about keys. The node performs each as a transaction.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use kv_client::api::{Item, KeyRange};
 use kv_port::txn::{Done, Listing, Op, Performed, Range, Rest, Txn, TxnError};
 use rpc_core::runtime::BoxFuture;
 
-use super::fallback::Fallback;
 use super::{answer, request};
 use crate::etcd::call::identity;
 use crate::etcd::message::{
@@ -29,10 +28,7 @@ pub(crate) async fn range(
     encoding: Encoding,
     request: RangeRequest,
 ) -> Result<HttpReply, Fault> {
-    match perform_one(gateway, Op::Range(request::range(&request)?)).await? {
-        Some(answer) => answer.reply(gateway, encoding),
-        None => Fallback::range(gateway, encoding, request).await,
-    }
+    perform_one(gateway, Op::Range(request::range(&request)?)).await?.reply(gateway, encoding)
 }
 
 /// Returns the keys in a range in several messages. The last one has the header and the numbers.
@@ -41,11 +37,8 @@ pub(crate) async fn range_stream(
     encoding: Encoding,
     request: RangeRequest,
 ) -> Result<HttpReply, Fault> {
-    let answer = perform_one(gateway, Op::Range(request::range(&request)?)).await?;
-    let Some(Answer { done: Done::Range(ranged), header, .. }) = answer else {
-        // Clients then use `Range`.
-        return Err(TxnError::NeedsTranslation.into());
-    };
+    let Answer { done, header, .. } = perform_one(gateway, Op::Range(request::range(&request)?)).await?;
+    let Done::Range(ranged) = done else { unreachable!("the result of a range is a range") };
     let last = answer::range_without_keys(&ranged, header);
     let read = rest_reader(gateway);
     let first: BoxFuture<_> = Box::pin(ready(Ok(ranged.keys)));
@@ -68,10 +61,7 @@ pub(crate) async fn put(
     encoding: Encoding,
     request: PutRequest,
 ) -> Result<HttpReply, Fault> {
-    match perform_one(gateway, Op::Put(request::put(&request)?)).await? {
-        Some(answer) => answer.reply(gateway, encoding),
-        None => Ok(encoding.reply(&Fallback::put(gateway.as_ref(), request).await?)),
-    }
+    perform_one(gateway, Op::Put(request::put(&request)?)).await?.reply(gateway, encoding)
 }
 
 /// Removes the keys in a range.
@@ -80,10 +70,7 @@ pub(crate) async fn delete_range(
     encoding: Encoding,
     request: DeleteRangeRequest,
 ) -> Result<HttpReply, Fault> {
-    match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
-        Some(answer) => answer.reply(gateway, encoding),
-        None => Ok(encoding.reply(&Fallback::delete_range(gateway.as_ref(), request).await?)),
-    }
+    perform_one(gateway, Op::Delete(request::delete(&request)?)).await?.reply(gateway, encoding)
 }
 
 /// Performs a transaction.
@@ -92,30 +79,21 @@ pub(crate) async fn txn(
     encoding: Encoding,
     request: TxnRequest,
 ) -> Result<HttpReply, Fault> {
-    match perform(gateway, request::txn(&request, gateway.site.txn_ops_max)?).await? {
-        Some(answer) => {
-            gateway.traffic.keys.add_txn();
-            answer.reply(gateway, encoding)
-        }
-        None => Ok(encoding.reply(&Fallback::txn(gateway.as_ref(), request).await?)),
-    }
+    let answer = perform(gateway, request::txn(&request, gateway.site.txn_ops_max)?).await?;
+    gateway.traffic.keys.add_txn();
+    answer.reply(gateway, encoding)
 }
 
 /// Removes a key, and returns the header for an answer.
 pub(crate) async fn delete_key(gateway: &Gateway, key: Bytes) -> Result<Option<ResponseHeader>, Fault> {
     let request = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-    match perform_one(gateway, Op::Delete(request::delete(&request)?)).await? {
-        Some(answer) => Ok(answer.header),
-        None => Ok(Fallback::delete_range(gateway, request).await?.header),
-    }
+    Ok(perform_one(gateway, Op::Delete(request::delete(&request)?)).await?.header)
 }
 
 /// Returns all keys in a range, and the revision at which they were read.
 pub(crate) async fn read_all(gateway: &Gateway, keys: KeyRange) -> Result<(Vec<Item>, u64), Fault> {
-    let answer = perform_one(gateway, Op::Range(Range::of(keys.clone()))).await?;
-    let Some(Answer { done: Done::Range(ranged), revision, .. }) = answer else {
-        return Fallback::read_all(gateway, keys).await;
-    };
+    let Answer { done, revision, .. } = perform_one(gateway, Op::Range(Range::of(keys))).await?;
+    let Done::Range(ranged) = done else { unreachable!("the result of a range is a range") };
     let Listing { mut items, reservation, mut rest } = ranged.keys;
     drop(reservation);
     while let Some(unread) = rest {
@@ -133,31 +111,24 @@ struct Answer {
     header: Option<ResponseHeader>,
 }
 
-/// Performs a transaction. Returns `None` if it needs a translation.
-async fn perform(gateway: &Gateway, txn: Txn) -> Result<Option<Answer>, Fault> {
+/// Passes a transaction to the node, and counts its operations.
+async fn perform(gateway: &Gateway, txn: Txn) -> Result<Answer, Fault> {
     let identity = identity(gateway).await?;
-    let performed = if txn.is_read_only() {
-        gateway.node.txn(gateway.context(), txn).await
+    let Performed { revision, branch } = if txn.is_read_only() {
+        gateway.node.txn(gateway.context(), txn).await?
     } else {
-        gateway.settle_with(|writer| gateway.node.txn(writer, txn)).await
-    };
-    let Performed { revision, branch } = match performed {
-        Ok(performed) => performed,
-        Err(TxnError::NeedsTranslation) => return Ok(None),
-        Err(error) => return Err(error.into()),
+        gateway.settle_with(|writer| gateway.node.txn(writer, txn)).await?
     };
     gateway.traffic.keys.add(&branch);
     let header = identity.renewed(gateway).await.header(revision);
-    Ok(Some(Answer { done: Done::Txn(branch), revision, header }))
+    Ok(Answer { done: Done::Txn(branch), revision, header })
 }
 
 /// As [`perform`], for one operation.
-async fn perform_one(gateway: &Gateway, op: Op) -> Result<Option<Answer>, Fault> {
+async fn perform_one(gateway: &Gateway, op: Op) -> Result<Answer, Fault> {
     let mut answer = perform(gateway, Txn::of(op)).await?;
-    if let Some(Answer { done, .. }) = &mut answer
-        && let Done::Txn(branch) = done
-    {
-        *done = branch.results.pop().expect("each operation has a result");
+    if let Done::Txn(branch) = &mut answer.done {
+        answer.done = branch.results.pop().expect("each operation has a result");
     }
     Ok(answer)
 }

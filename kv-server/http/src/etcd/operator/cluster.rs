@@ -28,7 +28,7 @@ pub(crate) async fn members(gateway: &Gateway, _: Empty) -> Result<MemberListRes
 pub(crate) async fn list(gateway: &Gateway, mut roster: Roster) -> Result<MemberListResponse, Fault> {
     let identity = identity(gateway).await?;
     let status = gateway.status().await?;
-    // Below format level 7, and just after its start, only a member itself knows its URL.
+    // Just after its start, only a member itself knows its URL.
     if roster.members.iter().any(|member| member.node.is_some() && member.client_urls.is_empty()) {
         let urls = gateway.members.urls(&status, &gateway.site.url).await;
         for (node, url) in status.members.iter().zip(urls) {

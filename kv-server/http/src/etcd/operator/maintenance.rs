@@ -1,8 +1,8 @@
 //! Requests of operators.
 
 use kv_client::api::{ChangeError, MemberChange, Role};
+use kv_port::MemberError;
 use kv_port::alarm::{Alarm, Raised};
-use kv_port::{Error, MemberError};
 
 use super::cluster::ETCD_VERSION;
 use super::member;
@@ -73,10 +73,7 @@ pub(crate) async fn alarm(gateway: &Gateway, request: AlarmRequest) -> Result<Al
             vec![raised]
         }
         (AlarmAction::Deactivate, Some(raised)) => {
-            let was_raised = match gateway.node.change_alarm(gateway.writer(), raised, false).await {
-                Err(Error::Unsupported(_)) => gateway.check_operator().await.map(|()| false)?,
-                changed => changed?,
-            };
+            let was_raised = gateway.node.change_alarm(gateway.writer(), raised, false).await?;
             let is_known = was_raised || all_alarms(gateway).await?.contains(&raised);
             Vec::from_iter(is_known.then_some(raised))
         }

@@ -3,15 +3,13 @@
 //! As in etcd, a member may be added before its node runs. Unlike there, it has no vote until it has caught up.
 
 mod fault;
-mod unregistered;
 
 use std::time::Duration;
 
-use kv_client::api::{MemberChange, Roster, RosterChange, RosterMember, peer_address};
+use kv_client::api::{Roster, RosterChange, RosterMember, peer_address};
 use kv_port::MemberError;
 
 pub(crate) use self::fault::of_change;
-use self::unregistered::{ADDED_TIME_MAX, LEARNED_INTERVAL, learn, take_in};
 use super::cluster;
 use crate::etcd::call::short_id;
 use crate::etcd::message::{
@@ -24,12 +22,8 @@ use crate::request::gateway::Gateway;
 pub(crate) async fn add(gateway: &Gateway, request: MemberAddRequest) -> Result<MemberAddResponse, Fault> {
     let MemberAddRequest { peer_urls, is_learner } = request;
     let address = first_address(&peer_urls)?;
-    if is_learner || gateway.node.roster().await?.is_replicated {
-        let id = change(gateway, RosterChange::Add { peer_urls, learner: is_learner }).await?;
-        await_running_node(gateway, id, &address).await;
-    } else {
-        take_in(gateway, &address).await?;
-    }
+    let id = change(gateway, RosterChange::Add { peer_urls, learner: is_learner }).await?;
+    await_running_node(gateway, id, &address).await;
     let roster = gateway.node.roster().await?;
     // A node that has lost its leader in the meantime may not know the member yet.
     let is_added = |member: &&RosterMember| {
@@ -48,13 +42,8 @@ pub(crate) async fn remove(
 ) -> Result<MemberListResponse, Fault> {
     let mut roster = confirmed_roster(gateway).await?;
     let id = find(&roster, id)?.id;
-    if roster.is_replicated {
-        change(gateway, RosterChange::Remove { id }).await?;
-    } else {
-        gateway.change_members(MemberChange::Remove { id }).await.map_err(of_change)?;
-    }
-    // The next request to this node must not find the member. The node itself is never told that it was removed.
-    learn(gateway, |nodes| nodes.iter().all(|node| gateway.node.member_id(node.id) != id)).await?;
+    change(gateway, RosterChange::Remove { id }).await?;
+    await_removal(gateway, id).await?;
     roster.members.retain(|member| member.id != id);
     cluster::list(gateway, roster).await
 }
@@ -75,13 +64,8 @@ pub(crate) async fn promote(
     gateway: &Gateway,
     MemberRequest { id }: MemberRequest,
 ) -> Result<MemberListResponse, Fault> {
-    let roster = confirmed_roster(gateway).await?;
-    let member = find(&roster, id)?;
-    if roster.is_replicated {
-        change(gateway, RosterChange::Promote { id: member.id }).await?;
-    } else if !member.voter && !take_in(gateway, &member.address).await? {
-        return Err(fault::not_in_sync());
-    }
+    let id = find(&confirmed_roster(gateway).await?, id)?.id;
+    change(gateway, RosterChange::Promote { id }).await?;
     cluster::members(gateway, Empty {}).await
 }
 
@@ -119,6 +103,21 @@ async fn await_running_node(gateway: &Gateway, id: u64, address: &str) {
     let _ = gateway.runtime.timeout(patience, joined).await;
 }
 
+/// Waits until this node knows that the member `id` is removed, so that the next request does not find it. The wait is
+/// short, because a node is never told of its own removal.
+async fn await_removal(gateway: &Gateway, id: u64) -> Result<(), Fault> {
+    let learned = async {
+        while gateway.status().await?.members.iter().any(|node| gateway.node.member_id(node.id) == id) {
+            gateway.runtime.sleep(LEARNED_INTERVAL).await;
+        }
+        Ok(())
+    };
+    // A call of gRPC that has reached its deadline is answered at once.
+    let is_due = gateway.deadline.is_some() && gateway.write_time().is_none();
+    let patience = if is_due { LEARNED_INTERVAL } else { LEARNED_TIME_MAX };
+    gateway.runtime.timeout(patience, learned).await.unwrap_or(Ok(()))
+}
+
 fn find(roster: &Roster, id: u64) -> Result<&RosterMember, Fault> {
     roster.members.iter().find(|member| short_id(member.id.into()) == id).ok_or_else(fault::not_found)
 }
@@ -131,3 +130,9 @@ fn first_address(urls: &[String]) -> Result<String, Fault> {
 
 /// Time in which a node that runs answers.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(100);
+/// Time in which a new member becomes a voter before the answer. `etcdctl` waits for 5 s.
+const ADDED_TIME_MAX: Duration = Duration::from_secs(4);
+/// Time in which a node learns of a change.
+const LEARNED_TIME_MAX: Duration = Duration::from_millis(500);
+/// Time between two checks whether it has.
+const LEARNED_INTERVAL: Duration = Duration::from_millis(20);

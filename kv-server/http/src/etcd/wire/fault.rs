@@ -122,11 +122,6 @@ impl Fault {
         Self::explained(Code::InvalidArgument, "etcdserver: request is too large", reason)
     }
 
-    /// Creates an error for a write that had no effect, because its keys changed meanwhile.
-    pub(crate) fn changed() -> Self {
-        Self::new(Code::Unavailable, "etcdserver: other clients change the key all the time; try again")
-    }
-
     /// Creates an error for a request or a stream that the end of the port interrupts.
     pub(crate) fn stopped() -> Self {
         Self::new(Code::Unavailable, "etcdserver: server stopped")
@@ -296,9 +291,6 @@ impl From<TxnError> for Fault {
                 Self::new(Code::Unavailable, "etcdserver: the range was read too slowly; read it again")
             }
             TxnError::Unanswered { revision } => Self::committed(revision, &Self::compacted()),
-            TxnError::NeedsTranslation => {
-                Self::new(Code::Unimplemented, "this port cannot serve the request yet")
-            }
         }
     }
 }
@@ -313,7 +305,6 @@ impl From<Error> for Fault {
             // Clients compare the text of this error to replace a lease that has ended.
             Error::LeaseNotFound(_) => Self::lease_not_found(),
             Error::LeaseExists(_) => Self::lease_exists(),
-            Error::NotUpdated(_) => Self::new(Code::FailedPrecondition, format!("etcdserver: {error}")),
             Error::NoToken(_) => Self::invalid(error.to_string()),
             Error::Unsupported(advice) => Self::new(Code::Unimplemented, advice),
             Error::Unreachable(detail) => Self::new(Code::Unavailable, format!("etcdserver: {detail}")),

@@ -29,7 +29,7 @@ pub(crate) enum Format {
     /// Server-sent events.
     Events {
         /// Cluster that their ids name.
-        cluster: Option<u128>,
+        cluster: u128,
         /// The last revision of the page goes on in the next one.
         is_continued: bool,
     },

@@ -1,11 +1,10 @@
-//! Facts about the cluster that only HTTP ports need, for their snapshots and events.
+//! Facts about the cluster that only HTTP ports need, for their snapshots.
 
 use std::time::Duration;
 
 use raft_node::status::Status;
 use rpc_core::runtime::Runtime;
 
-use crate::machine::levels::LEVEL_LARGE;
 use crate::service::Running;
 
 impl Running {
@@ -13,11 +12,6 @@ impl Running {
     /// leader is not alone: it can wait for the newest state.
     pub(in crate::service) async fn is_alone(&self, runtime: &Runtime) -> bool {
         self.node.wait_for(Status::is_ready, runtime.now() + ELECTION_TIME).await.is_err()
-    }
-
-    /// Returns whether the HTTP ports of all members know ids of events that name the cluster.
-    pub(crate) fn names_event_clusters(&self) -> bool {
-        self.node.level() >= LEVEL_LARGE
     }
 }
 

@@ -4,14 +4,13 @@ use kv_client_protocol::api::{KvError, Login};
 use kv_port::Error;
 use kv_port::history::Compaction;
 use raft_node::command::Record;
-use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use super::limits::Space;
 use super::prepare::Proposed;
 use crate::machine::compaction;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::replica::{proposal, refusal};
+use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::origin::WriteId;
 
@@ -36,20 +35,6 @@ pub(in crate::service) async fn compact(
     let attempt = proposal::Attempt::new(id, &command)?;
     let record = proposal::commit(&space.running.node, attempt, command, sender, deadline).await?;
     outcome(&record)
-}
-
-/// Commits a compaction without a session, up to the present revision at most.
-pub(in crate::service) async fn submit(
-    running: &Running,
-    revision: u64,
-    deadline: Instant,
-) -> Result<(), Error> {
-    let node = &running.node;
-    let read = node.read_versions(Consistency::Linearizable, deadline, |_| Ok(())).await;
-    let present = read.map_err(|error| refusal::of_read(error, node))?.revision;
-    let command = TransactionCommand::Compact(revision.min(present)).encode().map_err(Error::disk)?;
-    proposal::settled(node.submit(command, deadline).await, node)?;
-    Ok(())
 }
 
 fn outcome(record: &Record) -> Result<Compaction, Error> {

@@ -25,7 +25,6 @@ use super::limits::Space;
 use super::prepare::Proposed;
 use super::{KeysState, results};
 use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
-use crate::machine::levels::LEVEL_TXN;
 use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
 use crate::machine::walk::Effort;
 use crate::machine::{keys, sender};
@@ -85,11 +84,6 @@ impl Service {
         Ok(page)
     }
 
-    /// Checks the rights for all keys of a transaction, which its translation for an earlier format may not name.
-    pub(crate) async fn check_txn(&self, origin: Origin<'_>, txn: &Txn) -> Result<(), Error> {
-        self.admit(origin, Operation::WriteTxn(txn)).await.map(drop)
-    }
-
     /// Performs a transaction that writes, in one attempt. `reading` is the result of [`KeysState::pin_for_txn`].
     pub(crate) async fn write_txn(
         &self,
@@ -111,13 +105,6 @@ impl Service {
             settled(running, &record?, txn, reading, reader, deadline).await
         };
         admitted.serve_as(work, summary_of_write).await
-    }
-}
-
-impl Running {
-    /// Returns whether the cluster's format has such transactions that write.
-    pub(crate) fn writes_txns(&self) -> bool {
-        self.node.level() >= LEVEL_TXN
     }
 }
 

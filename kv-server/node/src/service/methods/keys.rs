@@ -49,15 +49,6 @@ impl KvSessions for Service {
 }
 
 impl Service {
-    /// Returns the outcome of a compaction if the cluster's format level keeps the log from deciding it.
-    pub(crate) async fn judge_compaction(
-        &self,
-        _origin: Origin<'_>,
-        _revision: u64,
-    ) -> Result<Option<Compaction>, Error> {
-        Ok(None)
-    }
-
     /// Compacts the revisions before `revision`, in one attempt.
     pub(crate) async fn compact_for(
         &self,
@@ -70,15 +61,6 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let sender = admitted.access.login.clone();
         let work = compaction::compact(self.space(running), id, revision, &sender, deadline);
-        admitted.serve(work).await
-    }
-
-    /// As [`Service::compact_for`], without a session and without an answer. A revision that does not exist yet
-    /// stands for the present one, and repeating a compaction of unknown outcome does no harm.
-    pub(crate) async fn compact(&self, origin: Origin<'_>, revision: u64) -> Result<(), Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = compaction::submit(running, revision, deadline);
         admitted.serve(work).await
     }
 

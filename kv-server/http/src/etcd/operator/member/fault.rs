@@ -37,16 +37,12 @@ pub(super) fn of_roster(error: RosterError) -> Fault {
         RosterError::NotLearner { .. } => {
             Fault::new(Code::FailedPrecondition, "etcdserver: can only promote a learner member")
         }
-        RosterError::NotInSync { .. } => not_in_sync(),
+        RosterError::NotInSync { .. } => Fault::new(
+            Code::FailedPrecondition,
+            "etcdserver: can only promote a learner member which is in sync with leader",
+        ),
         error => Fault::invalid(format!("etcdserver: {error}")),
     }
-}
-
-pub(super) fn not_in_sync() -> Fault {
-    Fault::new(
-        Code::FailedPrecondition,
-        "etcdserver: can only promote a learner member which is in sync with leader",
-    )
 }
 
 pub(super) fn not_found() -> Fault {

@@ -1,3 +1,0 @@
-//! Support for earlier releases: methods for their programs.
-
-mod port_hooks;
