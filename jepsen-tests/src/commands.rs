@@ -43,7 +43,7 @@ impl Exit {
 }
 
 impl From<Exit> for ExitCode {
-    /// Converts to the exit codes in docs/internals/testing.md, which are part of the interface.
+    /// Converts to the exit codes in docs/guides/partition-tests.md, which are part of the interface.
     fn from(exit: Exit) -> Self {
         Self::from(match exit {
             Exit::Linearizable => 0,

@@ -1,4 +1,4 @@
-"""Socket buffers of watchers that read nothing (docs/internals/overload.md)."""
+"""Socket buffers of watchers that read nothing (kv-server/design/overload.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A restored or recovered member meets its former cluster (docs/internals/recovery.md, "Diverged clusters")."""
+"""A restored or recovered member meets its former cluster (kv-server/design/recovery.md, "Diverged clusters")."""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ class Case:
     revoked: Issued | None = None
     # etcd gives this verdict if it was built with at least Go 1.N.
     since_go: int = 0
-    # Roles in which etcd gives the opposite verdict. docs/reference/security.md lists these differences.
+    # Roles in which etcd gives the opposite verdict. kv-server/design/members-and-access.md lists these differences.
     differs_as: Role | None = None
 
 

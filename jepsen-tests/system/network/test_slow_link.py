@@ -1,4 +1,4 @@
-"""Downloads that share a slow link, and need more memory than the node has for answers (docs/internals/overload.md)."""
+"""Downloads that share a slow link, and need more memory than the node has for answers (kv-server/design/overload.md)."""
 
 import random
 from functools import partial

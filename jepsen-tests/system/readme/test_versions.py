@@ -13,7 +13,7 @@ VERSION = tomllib.loads((TOP / "Cargo.toml").read_text())["workspace"]["package"
 # Three numbers that are not a part of an IP address. The group has the first two.
 THREE_NUMBERS = re.compile(r"(?<!\d)(?<!\d\.)(\d+\.\d+)\.\d+(?!\.?\d)")
 
-# Only these pages may name earlier versions. The last one tells authors of clients which fields older nodes omit.
+# Only these pages may name earlier versions. The last one tells authors of clients which methods only older clients use.
 HISTORICAL = {"CHANGELOG.md", "docs/guides/upgrade.md", "kv-client/PROTOCOL.md"}
 
 

@@ -1,4 +1,4 @@
-"""The queue in which the candidates for a lock or an election take turns (docs/internals/client-protocol.md, "Locks and elections").
+"""The queue in which the candidates for a lock or an election take turns (kv-client/PROTOCOL.md, "Locks and elections").
 
 Each candidate has the key `NAME/<id of its lease in hexadecimal>`, and the lowest create revision is first.
 """

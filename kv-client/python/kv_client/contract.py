@@ -1,4 +1,4 @@
-"""The methods `kv.*` as docs/internals/client-protocol.md describes them: their limits, what they take, answer and refuse."""
+"""The methods `kv.*` as kv-client/PROTOCOL.md describes them: their limits, what they take, answer and refuse."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Key files: the cluster's from `kv-server keygen`, and a user's from `kv-client user add`.
 
-Section 7 of docs/internals/client-protocol.md describes them.
+Section 7 of kv-client/PROTOCOL.md describes them.
 """
 
 from __future__ import annotations

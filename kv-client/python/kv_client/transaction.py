@@ -1,4 +1,4 @@
-"""Transactions of `kv.commit`, which section 12 of docs/internals/client-protocol.md describes: with leases, reads and a second branch."""
+"""Transactions of `kv.commit`, which section 12 of kv-client/PROTOCOL.md describes: with leases, reads and a second branch."""
 
 from __future__ import annotations
 

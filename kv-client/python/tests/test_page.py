@@ -1,4 +1,4 @@
-"""docs/internals/client-protocol.md says what nodes and the client do."""
+"""kv-client/PROTOCOL.md says what nodes and the client do."""
 
 import asyncio
 import os

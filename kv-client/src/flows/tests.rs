@@ -1,4 +1,4 @@
-//! Examples of the records that programs in other languages read and write, too. docs/internals/flow-records.md describes
+//! Examples of the records that programs in other languages read and write, too. kv-client/FLOW-RECORDS.md describes
 //! them.
 
 use bytes::Bytes;

@@ -8,7 +8,7 @@
 //! agree, and a reader skips what overlaps. Those of a copied cluster do not. Each piece therefore names its [`Origin`], by
 //! which [`histories`] keeps them apart.
 //!
-//! This crate knows neither nodes nor their storage. docs/internals/formats.md describes the format for operators.
+//! This crate knows neither nodes nor their storage. kv-server/design/formats.md describes the format for operators.
 
 mod archive;
 mod chains;

@@ -89,7 +89,7 @@ pub const FAILURES: [&str; 6] = ["unknown", "no_quorum", "not_leader", "deadline
 pub const LEASES_MAX: usize = 10_000;
 /// Number of leases that are counted at a time. No entry is applied in the meantime.
 const LEASES_PAGE: usize = 1_000;
-/// Range of the keys that mark stuck flows (docs/internals/flow-records.md), and the number at which counting them ends.
+/// Range of the keys that mark stuck flows (kv-client/FLOW-RECORDS.md), and the number at which counting them ends.
 const STUCK_FROM: &[u8] = b"flows/stuck/";
 const STUCK_TO: &[u8] = b"flows/stuck0";
 const STUCK_MAX: usize = 1_000;

@@ -1,4 +1,4 @@
-//! The format level at which each feature of the host begins (docs/internals/formats.md). Old entries must replay as they were
+//! The format level at which each feature of the host begins (kv-server/design/formats.md). Old entries must replay as they were
 //! applied, so only [`LEVEL`] ever changes.
 
 /// Highest format level that this program supports.

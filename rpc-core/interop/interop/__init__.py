@@ -1,1 +1,1 @@
-"""A peer of rpc-core in Python, written from docs/internals/protocol.md alone. Section numbers are those of that page."""
+"""A peer of rpc-core in Python, written from rpc-core/PROTOCOL.md alone. Section numbers are those of that page."""

@@ -1,4 +1,4 @@
-//! Tag that binds an answer to its request (docs/internals/protocol.md, section 9.7).
+//! Tag that binds an answer to its request (rpc-core/PROTOCOL.md, section 9.7).
 //!
 //! Copies of one process share a connection and its call numbers, so a number does not show whose request was answered.
 //! The tag is the first entry of the metadata, in a request and in its answer:

@@ -1,5 +1,5 @@
 //! Encoding of messages: optional metadata before the body, and optional compression of the body
-//! (docs/internals/protocol.md, sections 9.5 and 9.6).
+//! (rpc-core/PROTOCOL.md, sections 9.5 and 9.6).
 //!
 //! All decompressed bodies together have at most [`INFLATED_MAX_FACTOR`] times `message_size_max` bytes, so a
 //! peer cannot use a lot of memory on this side with little traffic.

@@ -32,7 +32,7 @@ impl fmt::Display for CallOutcome {
     }
 }
 
-/// Code of an error. The numbers are those on the wire (docs/internals/protocol.md).
+/// Code of an error. The numbers are those on the wire (rpc-core/PROTOCOL.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "u16", from = "u16")]
 pub enum Code {

@@ -1,5 +1,5 @@
 //! Encoding of an [`RpcError`]: a CBOR map with small integer keys, which any language can read and later
-//! versions can extend (docs/internals/protocol.md, section 9.4).
+//! versions can extend (rpc-core/PROTOCOL.md, section 9.4).
 
 use std::fmt;
 use std::time::Duration;

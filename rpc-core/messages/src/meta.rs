@@ -1,5 +1,5 @@
 //! Metadata of a call, sent before its body: trace, idempotency key, and entries of the application
-//! (docs/internals/protocol.md, section 9.5).
+//! (rpc-core/PROTOCOL.md, section 9.5).
 
 use std::collections::BTreeMap;
 use std::fmt;

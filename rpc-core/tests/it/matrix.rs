@@ -21,7 +21,7 @@ use rpc_core::sim::{World, sweep};
 
 use crate::simulated::address;
 
-/// Maximum body size that fits into one packet of 1,200 bytes, with the overheads from docs/internals/protocol.md.
+/// Maximum body size that fits into one packet of 1,200 bytes, with the overheads from rpc-core/PROTOCOL.md.
 const ONE_PACKET: usize = 1_200 - 29 - 35;
 
 /// Sizes of bodies that are sent in both directions.

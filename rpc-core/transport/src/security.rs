@@ -1,4 +1,4 @@
-//! Authentication and encryption: modes, keys, identities, and all key derivations (docs/internals/protocol.md,
+//! Authentication and encryption: modes, keys, identities, and all key derivations (rpc-core/PROTOCOL.md,
 //! section 3).
 //!
 //! Pure computation: this module knows no packets, connections or clocks. Random values are passed in. Snow

@@ -1,7 +1,7 @@
 """Flows: functions whose steps survive a crash, and are undone after an error. docs/guides/flows.md says what is
 promised.
 
-`records` and `store` hold the state of flows, in the form that docs/internals/flow-records.md describes. `replay` runs a function
+`records` and `store` hold the state of flows, in the form that kv-client/FLOW-RECORDS.md describes. `replay` runs a function
 once, `run` a flow from its claim to its end, and `worker` all flows of a process.
 """
 

@@ -1,4 +1,4 @@
-"""Records of flows in the store, and their keys, which docs/internals/flow-records.md describes.
+"""Records of flows in the store, and their keys, which kv-client/FLOW-RECORDS.md describes.
 
 A record is a map of CBOR. It is changed as it was read, so that fields of newer versions stay.
 """

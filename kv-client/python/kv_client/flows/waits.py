@@ -1,4 +1,4 @@
-"""Flows that wait for keys without a worker (docs/internals/flow-records.md, "Waits for keys").
+"""Flows that wait for keys without a worker (kv-client/FLOW-RECORDS.md, "Waits for keys").
 
 Such a flow leaves a wait in the store. Each worker knows the waits of its kinds, and follows their keys. When a key
 exists, it removes the wait and the claim of the flow, and a worker takes the flow.

@@ -1,4 +1,4 @@
-"""A client of rpc-core over UDP, written from docs/internals/protocol.md. Section numbers are those of that page.
+"""A client of rpc-core over UDP, written from rpc-core/PROTOCOL.md. Section numbers are those of that page.
 
 Knows no keys and no clusters. It calls; whoever serves too builds on `Peer` and `Connection`, as rpc-core/interop does.
 """

@@ -1,4 +1,4 @@
-//! The format level at which each feature of the store begins (docs/internals/formats.md). Old entries must replay as they were
+//! The format level at which each feature of the store begins (kv-server/design/formats.md). Old entries must replay as they were
 //! applied, so these numbers never change.
 
 use kv_client_protocol::api::Increments;

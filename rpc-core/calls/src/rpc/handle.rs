@@ -1,4 +1,4 @@
-//! Handles: services and stream ends inside a body (docs/internals/protocol.md, section 10.2).
+//! Handles: services and stream ends inside a body (rpc-core/PROTOCOL.md, section 10.2).
 //!
 //! A handle in a body is a small CBOR array. The object behind it is transferred beside the body, as file
 //! descriptors are on a Unix socket. While a body is encoded, its handles add their objects to a [`Cargo`].

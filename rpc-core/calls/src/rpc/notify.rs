@@ -1,4 +1,4 @@
-//! Notifications: calls that end when their method has started (docs/internals/protocol.md, section 10.3).
+//! Notifications: calls that end when their method has started (rpc-core/PROTOCOL.md, section 10.3).
 
 use bytes::Bytes;
 

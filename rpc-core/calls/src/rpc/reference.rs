@@ -1,6 +1,6 @@
 //! Services as handles: they are passed as arguments or results of calls, and called back over the same
 //! connection. Calls of such a service, and its release, are ordinary calls of reserved methods in the other
-//! direction (docs/internals/protocol.md, section 10.2).
+//! direction (rpc-core/PROTOCOL.md, section 10.2).
 
 use std::fmt;
 use std::marker::PhantomData;

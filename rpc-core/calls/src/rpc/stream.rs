@@ -29,7 +29,7 @@
 //! producer at once, and its next [`Sink::send`] fails. The result of the method that received the sink can
 //! serve as the final value of the stream.
 //!
-//! On the wire a stream is a sequence of ordinary calls of reserved methods (docs/internals/protocol.md, section 10.2).
+//! On the wire a stream is a sequence of ordinary calls of reserved methods (rpc-core/PROTOCOL.md, section 10.2).
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,4 +1,4 @@
-//! Checks that this crate produces the test vectors in docs/internals/protocol.md.
+//! Checks that this crate produces the test vectors in rpc-core/PROTOCOL.md.
 //!
 //! A vector on the page is a fenced block that starts with
 //! "```vector NAME". White space is ignored, and `00*7` means seven bytes 00.

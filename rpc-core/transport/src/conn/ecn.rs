@@ -1,4 +1,4 @@
-//! Explicit congestion notification: reports of congestion without loss (docs/internals/protocol.md, section 5.3).
+//! Explicit congestion notification: reports of congestion without loss (rpc-core/PROTOCOL.md, section 5.3).
 //!
 //! Some paths erase the marks or invent them: [`Marking`] trusts them only after a test, and stops marking if
 //! the reports cannot be true.

@@ -1,4 +1,4 @@
-//! Path validation, when the peer appears at another address (docs/internals/protocol.md, section 5.1; RFC 9000
+//! Path validation, when the peer appears at another address (rpc-core/PROTOCOL.md, section 5.1; RFC 9000
 //! sections 8.2 and 9).
 //!
 //! With encryption only the peer can create a packet that starts it. In insecure mode a sender must know the

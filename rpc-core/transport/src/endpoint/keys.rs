@@ -1,4 +1,4 @@
-//! Keys of an endpoint, and the move of its connections from an old key to a new one (docs/internals/protocol.md, section 3.9).
+//! Keys of an endpoint, and the move of its connections from an old key to a new one (rpc-core/PROTOCOL.md, section 3.9).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Packets outside of connections: setup exchange, version negotiation, cookies, resets (docs/internals/protocol.md,
+//! Packets outside of connections: setup exchange, version negotiation, cookies, resets (rpc-core/PROTOCOL.md,
 //! section 3).
 //!
 //! Setup packets carry no requests. A packet that cannot be read is not answered, so an endpoint with a key

@@ -1,4 +1,4 @@
-//! Cookies: they prove that an address is real, without any state on the acceptor (docs/internals/protocol.md, section
+//! Cookies: they prove that an address is real, without any state on the acceptor (rpc-core/PROTOCOL.md, section
 //! 3.3).
 //!
 //! Their time is in nanoseconds on the acceptor's clock, and IPv4 addresses are mapped to IPv6. The key is

@@ -1,4 +1,4 @@
-//! Peers that each have a key of their own (docs/internals/protocol.md, section 3.10).
+//! Peers that each have a key of their own (rpc-core/PROTOCOL.md, section 3.10).
 //!
 //! Such a peer hands its key to those whom it trusts, and opens each connection with the key of the other side. How the
 //! keys travel is up to the program.

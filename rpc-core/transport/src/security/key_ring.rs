@@ -1,4 +1,4 @@
-//! Keys that change while peers run (docs/internals/protocol.md, section 3.9).
+//! Keys that change while peers run (rpc-core/PROTOCOL.md, section 3.9).
 //!
 //! A shared key is changed in two steps: every side first gets the new key beside the old one, and then drops the old
 //! one. A side with both keys connects to sides with either, so each step may reach the sides in any order.

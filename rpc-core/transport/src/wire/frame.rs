@@ -1,5 +1,5 @@
 //! Frames: units that are acknowledged, and sent again if they are lost. A packet can contain several. Their
-//! fields and flags are in docs/internals/protocol.md, section 4; the windows of large messages (MAX_DATA, GRANT) in
+//! fields and flags are in rpc-core/PROTOCOL.md, section 4; the windows of large messages (MAX_DATA, GRANT) in
 //! section 6.
 
 use bytes::Bytes;

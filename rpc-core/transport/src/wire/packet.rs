@@ -1,4 +1,4 @@
-//! Packet headers and resets (docs/internals/protocol.md, section 2).
+//! Packet headers and resets (rpc-core/PROTOCOL.md, section 2).
 //!
 //! A reset needs no state: a node that was restarted can send one for each packet of an unknown connection.
 //! The connection id in it has 64 random bits, so an attacker off the path cannot guess it. On the path,

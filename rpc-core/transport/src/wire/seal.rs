@@ -1,4 +1,4 @@
-//! Protection of packets: a checksum, or encryption with keys that rotate (docs/internals/protocol.md, sections 2.1 and
+//! Protection of packets: a checksum, or encryption with keys that rotate (rpc-core/PROTOCOL.md, sections 2.1 and
 //! 3.7).
 //!
 //! Setup packets carry the checksum in every mode; it only detects damage. Data that must be authentic in

@@ -1,4 +1,4 @@
-//! Bodies of setup packets: the versions, parameters and handshake messages of both sides (docs/internals/protocol.md,
+//! Bodies of setup packets: the versions, parameters and handshake messages of both sides (rpc-core/PROTOCOL.md,
 //! section 3).
 
 use std::time::Duration;

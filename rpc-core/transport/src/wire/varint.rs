@@ -1,4 +1,4 @@
-//! QUIC varints (docs/internals/protocol.md, section 1), and the reader for all data on the wire.
+//! QUIC varints (rpc-core/PROTOCOL.md, section 1), and the reader for all data on the wire.
 
 use bytes::Bytes;
 

@@ -53,7 +53,7 @@ pub struct Status {
     pub faults_enabled: bool,
     /// The traffic of the node is only checked for errors, not encrypted.
     pub insecure: bool,
-    /// Counters since the start, by name. Where docs/METRICS lists a metric, the name is the same.
+    /// Counters since the start, by name. Where docs/reference/metrics.md lists a metric, the name is the same.
     pub counters: Vec<(String, u64)>,
 }
 

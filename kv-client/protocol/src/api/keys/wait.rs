@@ -1,5 +1,5 @@
 //! Wait sets: one call that waits for changes in many ranges, as `epoll` does for files
-//! (docs/internals/client-protocol.md, "Many watches").
+//! (kv-client/PROTOCOL.md, "Many watches").
 
 use serde::{Deserialize, Serialize};
 
