@@ -10,6 +10,7 @@ pub(crate) mod increment;
 mod large_cas;
 mod large_revision;
 mod lobbies;
+mod poll_time;
 mod quorum;
 mod results;
 pub(crate) mod resumable;
@@ -18,7 +19,6 @@ pub(crate) mod store;
 pub(crate) mod ttl;
 mod ttl_events;
 mod waiting;
-pub(crate) mod watch;
 pub(crate) mod watcher;
 
 use std::future::Future;

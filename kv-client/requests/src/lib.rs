@@ -7,13 +7,11 @@
 //! - `request`: sessions, the choice of a node, and retries
 //! - `client`, `connect`: the public interface, and its creation from addresses and a key file
 //! - `recipes`: leases, locks and elections
-//! - `compat`: earlier ways to read, watch and commit
 //!
 //! This crate knows neither consensus nor storage. Only `connect` uses the system's clock, tasks and
 //! resolver. All other modules receive a runtime, and run unchanged in a simulation.
 
 mod client;
-mod compat;
 mod connect;
 mod console;
 mod outcome;
@@ -31,7 +29,6 @@ pub use client::store::{Changes, CommitOutcome};
 pub use client::ttl::{Expiry, Ttl};
 #[doc(hidden)]
 pub use client::ttl::{TtlChange, TtlPlan};
-pub use client::watch::Watch;
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
 pub use connect::environment::SettingsError;
 #[doc(hidden)]

@@ -66,8 +66,6 @@ impl Audit {
 impl LongPoll for AuditPoll {
     type Change = AuditedChange;
 
-    const NAMES_CLUSTER: bool = true;
-
     async fn fetch(
         self,
         cursor: &mut Cursor,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rpc_core::rpc::Remote;
 
-use super::watch::WAIT_SHORT_MS;
+use super::poll_time::WAIT_SHORT_MS;
 use super::watcher::{Cursor, LongPoll, Watcher};
 use super::{large_cas, results};
 use crate::api::{
@@ -337,8 +337,6 @@ impl Changes {
 
 impl LongPoll for ChangesPoll {
     type Change = Change;
-
-    const NAMES_CLUSTER: bool = true;
 
     async fn fetch(self, cursor: &mut Cursor, after: At, wait_ms: u32) -> Result<(Vec<Change>, At), Refusal> {
         let Cursor { client, keys, large, .. } = cursor;

@@ -17,9 +17,6 @@ const OUTAGE_PAUSE: Duration = Duration::from_millis(200);
 pub(super) trait LongPoll: Copy + Send + Sync + 'static {
     type Change: Send + 'static;
 
-    /// True if an answer names its cluster.
-    const NAMES_CLUSTER: bool;
-
     /// Returns the changes after a revision, and the revision up to which they are complete.
     fn fetch(
         self,
@@ -173,7 +170,7 @@ impl Cursor {
     }
 
     async fn ask<P: LongPoll>(&mut self, request: P, wait_ms: u32) -> Result<Vec<P::Change>, Refusal> {
-        if P::NAMES_CLUSTER && wait_ms > 0 && self.position.get().cluster.is_none() {
+        if wait_ms > 0 && self.position.get().cluster.is_none() {
             // The answer names the cluster. A later one that took its place must not continue this watch,
             // even if it does so before there is any change.
             let changes = self.ask_once(request, 0).await?;

@@ -44,8 +44,7 @@ pub(crate) enum Kind {
     /// The request is small.
     Question,
     /// The request is small, and a node may hold it for this time before it answers.
-    Waiting(Duration),
-    /// As [`Kind::Waiting`], but the deadline counts from the last sign of the node that holds the request.
+    /// The deadline counts from the last sign of the node that holds the request.
     Watching(Duration),
 }
 
@@ -92,7 +91,7 @@ impl Patience {
     /// for its connection.
     pub(super) fn new(kind: Kind, now: Instant, connecting: Option<Duration>) -> Self {
         let held_until = match kind {
-            Kind::Waiting(time) | Kind::Watching(time) => now + time,
+            Kind::Watching(time) => now + time,
             _ => now,
         };
         let due = held_until.min(now + HEARD_MAX);
