@@ -185,7 +185,7 @@ class Locks(WithClient):
             with first, lease:
                 pass
             with self.assertRaises(ConditionFailed), second:
-                self.kv.txn(when={"missing": None, second.key: None}, put={"missing": "2"})
+                self.kv.cas(second.key, None, "2")
         self.assertEqual(len(logs.output), 3)
 
     def test_the_command_takes_turns_with_this_client(self) -> None:
