@@ -52,8 +52,7 @@ async fn bench_has_connections_of_its_own_watches_and_a_rate() {
     assert_eq!((&report["first"]["answered"], &report["connections"]), (&3.into(), &3.into()), "{report}");
     let committed = report["committed"].as_u64().unwrap();
     assert!((1..=10).contains(&committed), "{report}");
-    // Three watches follow the first key, and two the second. This node reports only the latest change of a
-    // key.
+    // Three watches follow the first key, and two the second.
     let watches = &report["watches"];
     let (told, missing) = (watches["told"].as_u64().unwrap(), watches["missing"].as_u64().unwrap());
     assert!((2 * committed..=3 * committed).contains(&(told + missing)) && told > 0, "{report}");

@@ -52,6 +52,21 @@ impl Get {
 
         let Followed { client, trace } = context.followed(self.trace);
         let (key, at, consistency) = (input::bytes(self.key), self.earlier.at(), self.consistency.into());
+        // A present value without its metadata needs only the smaller request.
+        if at.is_none() && context.format == Format::Simple {
+            let reply = match consistency {
+                Consistency::Linearizable => client.get(key.clone()).await,
+                Consistency::Stale => client.get_stale(key.clone()).await,
+            };
+            let reply = match reply {
+                Ok(reply) => reply,
+                Err(refusal) => return context.refused("cannot read", &refusal),
+            };
+            let value = reply.value.as_ref().map(|found| &found.value);
+            let exit = if value.is_some() { Exit::Done } else { Exit::NotFound };
+            return tell(&key, value, reply.age, self.raw, context.quiet).err().unwrap_or(exit);
+        }
+
         let page = match read::key(&client, &key, at, consistency).await {
             Ok(page) => page,
             Err(refusal) => return read::refused(context, "cannot read", at, &refusal),
@@ -60,7 +75,9 @@ impl Get {
         let exit = if item.is_some() { Exit::Done } else { Exit::NotFound };
         let printed = match context.format {
             Format::Json => print_json(&GetObject::new(&key, &page, item, trace)),
-            Format::Simple => tell(&key, &page, self.raw, context.quiet),
+            Format::Simple => {
+                tell(&key, item.and_then(|item| item.value.as_ref()), page.age, self.raw, context.quiet)
+            }
         };
         printed.err().unwrap_or(exit)
     }
@@ -84,11 +101,11 @@ pub(crate) fn tell_age(age: Age) {
     }
 }
 
-fn tell(key: &Bytes, page: &ReadReply, raw: bool, quiet: bool) -> Result<(), Exit> {
+fn tell(key: &Bytes, value: Option<&Bytes>, age: Age, raw: bool, quiet: bool) -> Result<(), Exit> {
     if !quiet {
-        tell_age(page.age);
+        tell_age(age);
     }
-    match page.items.first().and_then(|item| item.value.as_ref()) {
+    match value {
         Some(value) => {
             if raw {
                 return print_raw(value);
