@@ -101,9 +101,9 @@ fn a_quorum_ends_with_its_last_success_and_says_what_it_left() {
     let servers = Servers::new(3);
     let (replies, took) = servers.run(quorum(2, servers.calls([5, 1, 2])));
     let replies = replies.unwrap();
-    assert_eq!(replies[0], Reply::Cancelled);
+    assert_eq!(replies[0], PeerReply::Cancelled);
     assert_eq!(replies[0].outcome(), CallOutcome::Unknown);
-    assert_eq!((&replies[1], &replies[2]), (&Reply::Ok(1), &Reply::Ok(2)));
+    assert_eq!((&replies[1], &replies[2]), (&PeerReply::Ok(1), &PeerReply::Ok(2)));
     assert!((200..220).contains(&millis(took)));
 }
 
@@ -118,9 +118,9 @@ fn a_quorum_that_cannot_be_reached_ends_at_once_with_every_reason() {
     let (result, took) = servers.run(quorum(2, calls));
     let short = result.unwrap_err();
     assert!(millis(took) < 10, "{took:?}: the slow call is not waited for");
-    assert_eq!(short.replies[0], Reply::Cancelled);
+    assert_eq!(short.replies[0], PeerReply::Cancelled);
     for position in [1, 2] {
-        let Reply::Failed(CallError::Rpc(error)) = &short.replies[position] else { panic!("{short}") };
+        let PeerReply::Failed(CallError::Rpc(error)) = &short.replies[position] else { panic!("{short}") };
         assert_eq!((error.code, error.outcome), (Code::MethodNotFound, CallOutcome::NotExecuted));
     }
     assert!(short.to_string().starts_with("0 of 3 calls succeeded, 2 wanted; 0: cancelled"), "{short}");
@@ -135,7 +135,7 @@ fn a_quorum_of_more_than_there_are_starts_nothing() {
     servers.settle();
     assert_eq!(servers.handlers(), (0, 0));
     let (result, _) = servers.run(quorum(0, servers.calls([1, 2])));
-    assert!(result.unwrap().iter().all(|reply| *reply == Reply::NotStarted));
+    assert!(result.unwrap().iter().all(|reply| *reply == PeerReply::NotStarted));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn at_the_deadline_the_rest_is_cancelled() {
     let deadline = runtime.now() + Duration::from_millis(250);
     let (replies, took) = servers.run(async move { until(&runtime, deadline, calls).await });
     assert_eq!(millis(took), 250);
-    let expected = [Reply::Ok(1), Reply::Ok(2), Reply::Cancelled, Reply::Cancelled];
+    let expected = [PeerReply::Ok(1), PeerReply::Ok(2), PeerReply::Cancelled, PeerReply::Cancelled];
     assert_eq!(replies.into_iter().collect::<Vec<_>>(), expected);
 }
 
@@ -193,7 +193,7 @@ fn a_hedged_quorum_starts_as_many_as_it_needs() {
     let (runtime, calls) = (servers.world.observer(), servers.calls([1, 2, 3, 4]));
     let (replies, _) = servers
         .run(async move { scatter(calls).hedged(&runtime, Duration::from_secs(1)).quorum(2).await.unwrap() });
-    assert_eq!([&replies[2], &replies[3]], [&Reply::NotStarted; 2]);
+    assert_eq!([&replies[2], &replies[3]], [&PeerReply::NotStarted; 2]);
     servers.settle();
     assert_eq!(servers.handlers(), (2, 2));
 }
@@ -242,7 +242,7 @@ fn a_hedge_starts_all_at_once_where_all_are_wanted_and_as_many_as_a_count_needs(
     assert_eq!((replies.values().count(), millis(took) < 320), (3, true), "{took:?}");
     let calls = servers.calls([1, 2, 3]);
     let (replies, took) = servers.run(hedged(calls, &runtime).first(2));
-    assert_eq!((&replies[2], millis(took) < 220), (&Reply::NotStarted, true), "{took:?}");
+    assert_eq!((&replies[2], millis(took) < 220), (&PeerReply::NotStarted, true), "{took:?}");
 }
 
 #[test]
@@ -262,5 +262,5 @@ fn what_was_not_asked_when_enough_was_known_never_started() {
     let (replies, _) = servers.run(quorum(1, calls));
     let replies = replies.unwrap();
     assert_eq!(replies.values().count(), 1);
-    assert!(replies.iter().any(|reply| *reply == Reply::NotStarted), "{replies:?}");
+    assert!(replies.iter().any(|reply| *reply == PeerReply::NotStarted), "{replies:?}");
 }
