@@ -10,9 +10,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use rpc_core::runtime::{Instant, Runtime};
 
-use crate::command::Command;
 use crate::config::{LOG_KEPT_SIZE_MAX, LogRetention, NodeConfig};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::observe::status::Phase;
@@ -20,7 +18,6 @@ use crate::requests::membership::{has_last_leader_ended, is_half_changed, settle
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions;
 use crate::state::entry::Order;
-use crate::state::levels::FOUNDING_LEVEL;
 use crate::storage::space::DiskSpace;
 use crate::types::LogId;
 
@@ -56,35 +53,40 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
         runtime.spawn("report silence", report_silence(Arc::clone(&lifecycle), running.clone()));
         runtime
             .spawn("establish", establish(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("expire", expire(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
         runtime.spawn(
             "level",
             level::keep_raised(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
         );
         runtime.spawn("level hold", level::report_passed_hold(Arc::clone(&lifecycle), running.clone()));
-        runtime.spawn(
-            "retention",
-            retention::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
-        );
-        runtime.spawn("ticks", ticks::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("old members", level::report_old_members(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("space", space::watch(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
         runtime
             .spawn("cleanup", cleanup::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
-        runtime.spawn("session room", sessions::keep(Arc::clone(&lifecycle), running.clone(), proposals));
-        runtime.spawn("members", end_changes(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("member records", member_records::keep(Arc::clone(&lifecycle), running.clone()));
-        runtime.spawn("profile", roster::publish(Arc::clone(&lifecycle), running.clone()));
-        runtime.spawn("roster", roster::pursue(Arc::clone(&lifecycle)));
         runtime.spawn("due index", redundancy::track_due_index(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("followers", redundancy::call_followers(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("files", scrub::watch_files(Arc::clone(&lifecycle)));
         runtime.spawn("scrub", scrub::keep_scrubbing(Arc::clone(&lifecycle)));
         runtime.spawn("watches", end_watches(Arc::clone(&lifecycle)));
         runtime.spawn("agreement", state_check::watch(Arc::clone(&lifecycle), running.clone()));
-        runtime.spawn("shorten the log", shorten_log(Arc::clone(&lifecycle), running));
+        runtime.spawn("shorten the log", shorten_log(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("pins", pins::watch(Arc::clone(&lifecycle)));
         runtime.spawn("old snapshots", unused_space::expire_snapshots(Arc::clone(&lifecycle)));
-        runtime.spawn("unused space", unused_space::watch(lifecycle));
+        runtime.spawn("unused space", unused_space::watch(Arc::clone(&lifecycle)));
+
+        // These tasks propose entries that need the level.
+        if running.raft.watch_apply_progress().wait_until(|_| lifecycle.has_serving_level()).await.is_err() {
+            return;
+        }
+        runtime.spawn(
+            "retention",
+            retention::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
+        );
+        runtime.spawn("ticks", ticks::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
+        runtime.spawn("session room", sessions::keep(Arc::clone(&lifecycle), running.clone(), proposals));
+        runtime.spawn("members", end_changes(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("profile", roster::publish(Arc::clone(&lifecycle), running));
+        runtime.spawn("roster", roster::pursue(lifecycle));
     });
 }
 
@@ -229,7 +231,10 @@ async fn establish(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<P
     let mut metrics = running.metrics.clone();
     while lifecycle.host.cluster().is_none() {
         if running.leads() {
-            found(&lifecycle, &running, &proposals).await;
+            match level::agreed(&lifecycle, &running).await {
+                Some(level) => found(&lifecycle, &running, &proposals, level).await,
+                None => _ = lifecycle.pause(level::INTERVAL_MAX).await,
+            }
         }
         // A new leader refuses proposals until a quorum has acknowledged it, and there is no event for that.
         let changed = metrics.changed().await;
@@ -245,41 +250,16 @@ async fn establish(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<P
     }
 }
 
-/// Proposes the first command of the cluster. If all members agree, it begins at their format level, so that no
-/// revision is handed out before.
-async fn found(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
-    let cluster = running.cluster;
-    let session_lifetime_ms = lifecycle.config.session_lifetime.as_millis() as u64;
-    let level =
-        if lifecycle.level_allowed() >= FOUNDING_LEVEL { level::agreed(lifecycle, running).await } else { 0 };
-    let wall_ms = lifecycle.runtime.wall_ms();
-    if level >= FOUNDING_LEVEL {
-        let order = Order::Found { cluster, session_lifetime_ms, wall_ms, level };
-        // The result does not matter: the next check looks at the state again.
-        proposals.order(running, &order, lifecycle.runtime.now() + DUTY_TIMEOUT).await;
-    } else {
-        propose(
-            &lifecycle.runtime,
-            running,
-            proposals,
-            Command::Found { cluster, session_lifetime_ms, time_ms: wall_ms },
-        )
-        .await;
-    }
-}
-
-/// Removes expired sessions once a minute while this node is the leader, until format level 1. Then
-/// [`ticks`] does.
-async fn expire(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
-    while lifecycle.host.level() == 0 && lifecycle.pause(EXPIRE_INTERVAL).await {
-        for _ in 0..EXPIRE_ROUNDS_MAX {
-            let time_ms = lifecycle.runtime.wall_ms().max(lifecycle.host.applied().time_ms);
-            if !running.leads() || lifecycle.host.sessions().expiry_ms.is_none_or(|due_ms| due_ms > time_ms) {
-                break;
-            }
-            propose(&lifecycle.runtime, &running, &proposals, Command::Expire { time_ms }).await;
-        }
-    }
+/// Proposes the first entry of the cluster.
+async fn found(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals, level: u8) {
+    let order = Order::Found {
+        cluster: running.cluster,
+        session_lifetime_ms: lifecycle.config.session_lifetime.as_millis() as u64,
+        wall_ms: lifecycle.runtime.wall_ms(),
+        level,
+    };
+    // The result does not matter: the next check looks at the state again.
+    proposals.order(running, &order, lifecycle.runtime.now() + DUTY_TIMEOUT).await;
 }
 
 /// Completes a membership change that an earlier leader left unfinished, unless this leader is making a
@@ -356,23 +336,10 @@ async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
     }
 }
 
-async fn propose(runtime: &Runtime, running: &Running, proposals: &Proposals, command: Command) {
-    let deadline: Instant = runtime.now() + DUTY_TIMEOUT;
-    match command.encode() {
-        // The result does not matter: the next check looks at the state again.
-        Ok(bytes) => drop(proposals.propose_bytes(running, bytes, deadline).await),
-        Err(error) => tracing::error!(%error, "command of a duty not encoded"),
-    }
-}
-
 /// Time between two attempts to establish the cluster.
 const ESTABLISH_PAUSE: Duration = Duration::from_millis(2);
 /// Time between two checks for a lost leader. The second one without a leader is logged.
 const SILENCE_CHECK: Duration = Duration::from_secs(3);
-/// Time between two checks for expired sessions.
-const EXPIRE_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum number of expire commands per check. Remaining sessions are removed at the next one.
-const EXPIRE_ROUNDS_MAX: usize = 100;
 /// Time between two checks for an unfinished membership change.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between two checks for a silent leader. While there is no leader, clients repeat a watch at this

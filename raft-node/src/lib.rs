@@ -11,7 +11,6 @@
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
 //! - `service`, `background`: methods for other nodes, and tasks of a running node
 //! - `node`: the public type [`Node`]
-//! - `compat`: what only earlier releases need
 //!
 //! openraft calls this crate through four adapters, each in the layer that it belongs to:
 //!
@@ -26,7 +25,6 @@
 //! Nothing here knows keys, command lines or HTTP.
 
 mod background;
-mod compat;
 pub mod config;
 mod consensus;
 mod lifecycle;
@@ -45,7 +43,6 @@ pub mod startup;
 mod state;
 mod storage;
 
-pub use compat::Change;
 pub use config::NodeConfig;
 pub use network::resolver;
 #[doc(hidden)]
@@ -66,8 +63,7 @@ pub use raft_types::{
 pub use requests::backup;
 #[doc(hidden)]
 pub use state::cluster_size::ClusterSize;
-#[doc(hidden)]
-pub use state::levels::SIZE_LEVEL;
+pub use state::levels::SERVING_LEVEL;
 pub use state::{host, machine, snapshot};
 pub use storage::StartError;
 

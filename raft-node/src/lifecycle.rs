@@ -58,7 +58,7 @@ use crate::outcome::{Age, Hint};
 use crate::plant;
 use crate::repair::Repairer;
 use crate::state::any_machine::AnyHost;
-use crate::state::levels::LONG_STEPS_LEVEL;
+use crate::state::levels::SERVING_LEVEL;
 use crate::storage::Storage;
 use crate::storage::identity::{Identity, NodeName};
 use crate::storage::log::LogStore;
@@ -319,6 +319,11 @@ impl Lifecycle {
         Some(self.config.address()).filter(|address| !address.is_empty() && !self.settings.is_address_guessed)
     }
 
+    /// Returns whether the applied state has a format level at which the node serves.
+    pub(crate) fn has_serving_level(&self) -> bool {
+        self.host.level() >= SERVING_LEVEL
+    }
+
     /// Returns whether the applied state is one of this node's cluster, and may be read.
     pub(crate) fn has_data(&self) -> bool {
         if self.has_left() {
@@ -329,7 +334,7 @@ impl Lifecycle {
         }
         let Some(running) = self.running() else { return false };
         let is_member =
-            self.host.cluster().is_some() && self.host.membership().get_node(&running.name.id).is_some();
+            self.has_serving_level() && self.host.membership().get_node(&running.name.id).is_some();
         // A founder is a member from the first entry on, however much the others have written without it.
         let has_caught_up =
             !self.start.began_empty || matches!(self.age(self.host.applied().index()), Age::AtMost(_));
@@ -481,22 +486,22 @@ impl Lifecycle {
         self.options.level_hold.get().map_or(supported, |held| supported.min(self.host.level().max(*held)))
     }
 
-    /// Returns the cluster clock in milliseconds for a proposal of this leader; `None` before format level 1.
-    pub(crate) fn clock_ms(&self, running: &Running) -> Option<u64> {
+    /// Returns the cluster clock in milliseconds for a proposal of this leader.
+    pub(crate) fn clock_ms(&self, running: &Running) -> u64 {
         if self.host.level() == 0 {
-            return None;
+            // There is no clock yet. It begins with this entry, which founds the cluster or raises its level.
+            return 0;
         }
         let term = running.metrics.borrow_watched().vote.leader_id.term;
         let applied = self.host.applied();
         if self.lacks_majority() {
             // Clients are held back, so their leases and sessions must not run down.
-            return Some(applied.time_ms);
+            return applied.time_ms;
         }
         // No renewal is answered while a bulk removal is being applied, so that time must not count for leases.
         let now = self.runtime.now() - self.host.settling_time();
-        let allows_long_step =
-            || self.host.level() >= LONG_STEPS_LEVEL && matches!(self.host.due_ms(), Ok(None));
-        Some(self.clock.read(now, term, (applied.term(), applied.time_ms), allows_long_step))
+        let allows_long_step = || matches!(self.host.due_ms(), Ok(None));
+        self.clock.read(now, term, (applied.term(), applied.time_ms), allows_long_step)
     }
 
     /// Returns the cluster clock as any node can estimate it between entries.

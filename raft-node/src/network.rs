@@ -363,7 +363,7 @@ impl Network {
     }
 
     /// Returns the highest format level that `target` supports, or `None` if it does not answer that until
-    /// `deadline`. Earlier versions never do.
+    /// `deadline`.
     pub(crate) async fn level_of(&self, target: &Target, deadline: Instant) -> Option<Supported> {
         let address = self.addresses.of(target.name.incarnation, &target.address);
         let callee = Callee::Node(target.name.incarnation, &address);
@@ -378,7 +378,7 @@ impl Network {
         let callee = Callee::Node(target.name.incarnation, &address);
         match self.send::<_, Supported>(callee, method::LEVEL, Lane::Control, deadline, &()).await {
             Ok(answer) => answer.incarnation == target.name.incarnation,
-            // The earliest versions answer that they lack the method.
+            // A node that repairs its data refuses the call.
             Err(error) => !is_unanswered(&error),
         }
     }

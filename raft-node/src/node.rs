@@ -34,7 +34,6 @@ use rpc_core::rpc::Services;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::background;
-use crate::background::level;
 use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
@@ -72,6 +71,7 @@ use crate::resolver::KnownAddresses;
 use crate::service;
 use crate::startup::StartupSettings;
 use crate::state::client_command::ClientCommand;
+use crate::state::levels::SERVING_LEVEL;
 use crate::storage::{StartError, Storage};
 
 /// Node that has read its identity and has not sent anything yet.
@@ -134,8 +134,17 @@ impl<S: StateMachine> Boot<S> {
 
     /// Keeps the cluster from going above a format level while this node is a member, so that programs which know
     /// only that level can still read its data. It cannot lower the level. Only the first call has an effect.
-    pub fn hold_level(&self, level: u8) {
+    ///
+    /// # Errors
+    /// Fails for a level below [`SERVING_LEVEL`].
+    pub fn hold_level(&self, level: u8) -> Result<(), StartError> {
+        if level < SERVING_LEVEL {
+            return Err(StartError::Config(format!(
+                "format level {level} cannot be held, because this version serves only from level {SERVING_LEVEL} on"
+            )));
+        }
         let _ = self.lifecycle.options.level_hold.set(level);
+        Ok(())
     }
 
     /// Counts repairs that were made before this start.
@@ -592,12 +601,12 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.host.content_size()
     }
 
-    /// Returns the format level of the applied state. Versioned rows are available from level 1 on.
+    /// Returns the format level of the applied state. The node takes writes and linearizable reads from [`SERVING_LEVEL`] on.
     pub fn level(&self) -> u8 {
         self.lifecycle.host.level()
     }
 
-    /// Sets the limits of the cluster's history while this node is the leader, from format level 4 on. Only the
+    /// Sets the limits of the cluster's history while this node is the leader. Only the
     /// first call has an effect. All members should have the same limits: those of the leader apply.
     pub fn limit_history(&self, limits: HistoryLimits) {
         let _ = self.lifecycle.options.history.limits.set(limits);
@@ -628,33 +637,14 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.host.history_limits()
     }
 
-    /// Returns the members that do not confirm until `deadline` that they support the next format level. The
-    /// leader raises the level once there are none.
-    pub async fn lagging(&self, deadline: Instant) -> Vec<Hint> {
-        match self.lifecycle.running() {
-            Some(running) => self.enter(level::lagging(running, self.level() + 1, deadline)).await,
-            None => Vec::new(),
-        }
-    }
-
     /// Returns the level that [`Boot::hold_level`] has set.
     #[doc(hidden)]
     pub fn level_hold(&self) -> Option<u8> {
         self.lifecycle.options.level_hold.get().copied()
     }
 
-    /// Returns the members, including this node, that [hold](Boot::hold_level) the cluster below a format level, as
-    /// far as they answer until `deadline`.
-    #[doc(hidden)]
-    pub async fn holding_below(&self, level: u8, deadline: Instant) -> Vec<Hint> {
-        match self.lifecycle.running() {
-            Some(running) => self.enter(level::holding(&self.lifecycle, running, level, deadline)).await,
-            None => Vec::new(),
-        }
-    }
-
     /// Applies a command without a session, at least once. It may be applied several times, so repeating it
-    /// must have no further effect. Requires format level 1.
+    /// must have no further effect.
     pub async fn submit(&self, body: Bytes, deadline: Instant) -> WriteOutcome {
         self.settle(ClientCommand::Submit { body }, deadline).await.into()
     }
@@ -853,8 +843,7 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.host.member_id(node)
     }
 
-    /// Sets the name and the URLs of this node, which it writes to the log from format level 7 on. Only the first
-    /// call has an effect.
+    /// Sets the name and the URLs of this node, which it writes to the log. Only the first call has an effect.
     pub fn publish(&self, profile: Profile) {
         let _ = self.lifecycle.options.profile.set(profile);
     }
@@ -873,7 +862,7 @@ impl<S: StateMachine> Node<S> {
     /// receive a snapshot. A node that is not the leader asks the leader.
     ///
     /// # Errors
-    /// Fails if no leader answers, or if the leader has an earlier version.
+    /// Fails if no leader answers.
     pub async fn learners(&self, deadline: Instant) -> Result<Vec<Learner>, NodeRefusal> {
         self.enter(learners::learners(&self.lifecycle, &self.proposals, deadline)).await
     }

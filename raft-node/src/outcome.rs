@@ -54,9 +54,6 @@ pub enum CloseOutcome {
     Unknown,
 }
 
-/// Name of [`NodeRefusal`] in version 0.1.0.
-pub use self::NodeRefusal as Refusal;
-
 /// Reason why a request had no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeRefusal {

@@ -74,8 +74,7 @@ pub(crate) fn services(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) -
     services_beside(copies, Arc::downgrade(lifecycle), Arc::downgrade(proposals))
 }
 
-/// Returns the same methods for a node that repairs its data before its start. If it lacked some, the other members would take
-/// it for an earlier version.
+/// Returns the same methods for a node that repairs its data before its start. All but the one for copies refuse.
 pub(crate) fn services_of_rescue(own_cluster: u128, repairer: Weak<Repairer>) -> Services {
     let copies = Services::new().method(method::COPY, move |_, CopyRequest { cluster, item, .. }| {
         let repairer = repairer.upgrade();

@@ -53,7 +53,7 @@ const LOGS_KEPT: [(u64, u64); 3] = [(75, 12), (10, 2), (10, 2)];
 /// there are none.
 const UNSAVED_SIZES: [usize; 3] = [0, 2_000, 256 * 1024];
 /// Level of [`Format::Held`].
-const HELD_LEVEL: u8 = 6;
+const HELD_LEVEL: u8 = raft_node::SERVING_LEVEL;
 /// Time from which the first node no longer holds the level, with [`Format::Raised`].
 const RAISE_TIME: Duration = Duration::from_secs(5);
 /// Limits of a small history: a few seconds of a workload.
@@ -82,7 +82,7 @@ pub enum Format {
     /// The newest level, from the start.
     #[default]
     Newest,
-    /// All nodes hold the cluster at the last level at which the port translates etcd's transactions.
+    /// All nodes hold the cluster at the lowest level at which it serves, as during an upgrade.
     Held,
     /// The first node holds it there, until it is restarted in the middle of the run.
     Raised,

@@ -209,7 +209,7 @@ impl Server {
             let (boot, socket) = opening.open(socket, &start_peer).await.map_err(budget::explain_shortage)?;
             boot.count_repairs(options.repair_count);
             if let Some(level) = options.level_max {
-                boot.hold_level(level);
+                boot.hold_level(level)?;
             }
             let peer = start_peer(boot.services(), socket)?;
             let node = boot.start(peer.clone(), Arc::clone(&resolver));

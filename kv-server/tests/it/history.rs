@@ -9,7 +9,6 @@ use kv_port::history::{Compaction, KeysHash};
 use kv_port::{Node as _, RequestContext};
 use raft_node::host::HistoryBudget;
 use raft_node::machine::HistoryLimits;
-use rpc_core::runtime::Instant;
 
 use crate::support::cluster::{ALL, CALL, Cluster, key, on_cluster, others};
 
@@ -88,9 +87,7 @@ fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
         for leader in [1, 3] {
             change(&cluster, MemberChange::Lead { id: Some(leader) }).await;
             cluster.clock.sleep(Duration::from_secs(2)).await;
-            let node = cluster.server(leader).node().clone();
-            let holding = node.holding_below(11, Instant::from_nanos(u64::MAX / 2)).await;
-            assert_eq!((levels(&cluster), holding.iter().map(|it| it.id).collect()), ([10; 3], vec![3]));
+            assert_eq!(levels(&cluster), [10; 3]);
         }
         cluster.crash(3);
         cluster.clock.sleep(Duration::from_secs(4)).await;

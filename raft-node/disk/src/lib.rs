@@ -272,9 +272,6 @@ fn has_checksums(tree: &str) -> bool {
     tree.starts_with(LOG_TREE) || tree.starts_with("sm.") || tree == "meta"
 }
 
-/// Name of [`StoreChange`] in version 0.1.0.
-pub use self::StoreChange as Change;
-
 /// Change of one tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoreChange<'a> {

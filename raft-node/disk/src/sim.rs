@@ -52,10 +52,6 @@ pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for SimDisk {}
-impl std::panic::RefUnwindSafe for SimDisk {}
-
 struct State {
     options: SimDiskOptions,
     random: SeededRandom,

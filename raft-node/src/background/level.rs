@@ -1,25 +1,25 @@
 //! Format level of the cluster: the leader raises it to the highest one that every member supports.
 //!
-//! A program that does not know a level stops at the entry that raises it, so the leader asks all members
-//! first, learners included. A member that does not answer counts as one that supports none.
+//! A program that does not know a level stops at the entry that raises it, so the leader asks all members first, learners
+//! included. An operator holds the level with a setting on any member, which then answers with the lower level.
 //!
-//! An operator holds the level with a setting on any member, which then answers with the lower level. So the hold
-//! also binds a leader of an earlier version.
+//! A member that does not answer counts as one that supports [`SERVING_LEVEL`]. So a majority can serve old data, or begin a
+//! cluster, and only the levels above wait for all members.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::ServerState;
 use rpc_core::rpc::retry::Backoff;
-use rpc_core::runtime::Instant;
 
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::Supported;
 use crate::network::{RoleView, Target};
-use crate::outcome::Hint;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
+use crate::state::levels::SERVING_LEVEL;
 
 /// Raises the format level while this node is the leader, until it is the highest one.
 pub(crate) async fn keep_raised(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
@@ -55,14 +55,34 @@ pub(super) async fn report_passed_hold(lifecycle: Arc<Lifecycle>, running: Runni
     }
 }
 
-/// Returns the highest level to which all members of a new cluster agree.
-pub(super) async fn agreed(lifecycle: &Lifecycle, running: &Running) -> u8 {
-    lowest(lifecycle, &supported(running, lifecycle.runtime.now() + ANSWER_TIMEOUT).await)
+/// Logs each member that keeps the cluster below [`SERVING_LEVEL`], once, until the cluster has reached that level.
+pub(super) async fn report_old_members(lifecycle: Arc<Lifecycle>, running: Running) {
+    let mut logged = BTreeSet::new();
+    while lifecycle.pause(REPORT_INTERVAL).await && !lifecycle.has_serving_level() {
+        for (Target { name, address }, answer) in supported(&lifecycle, &running).await {
+            let Some(answer) = answer.filter(|it| it.level < SERVING_LEVEL) else { continue };
+            if !logged.insert((name.id, answer.program_level)) {
+                continue;
+            }
+            let level = answer.level;
+            let cause = if answer.reads(SERVING_LEVEL) {
+                format!("holds the cluster at format level {level}: restart it without format_level_max")
+            } else {
+                format!("runs a version that is too old for format level {SERVING_LEVEL}: upgrade or stop it")
+            };
+            tracing::warn!("this node cannot serve, because the member at {address} {cause}");
+        }
+    }
+}
+
+/// Returns the level at which a new cluster can begin, if there is one.
+pub(super) async fn agreed(lifecycle: &Lifecycle, running: &Running) -> Option<u8> {
+    common_level(lifecycle, &supported(lifecycle, running).await)
 }
 
 async fn raise(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
-    let supported = supported(running, lifecycle.runtime.now() + ANSWER_TIMEOUT).await;
-    let level = lowest(lifecycle, &supported);
+    let supported = supported(lifecycle, running).await;
+    let Some(level) = common_level(lifecycle, &supported) else { return };
     // No member is added from here on. Those that were added in the meantime have not been asked.
     let Ok(_changed) = lifecycle.changed.try_lock() else { return };
     let asked = supported.into_iter().map(|(member, _)| member.name);
@@ -72,52 +92,26 @@ async fn raise(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) 
     }
 }
 
-/// Returns the other members that have not agreed to a format level until `deadline`.
-pub(crate) async fn lagging(running: &Running, level: u8, deadline: Instant) -> Vec<Hint> {
-    let supported = supported(running, deadline).await;
-    let lagging = supported.into_iter().filter(|(_, answer)| answer.is_none_or(|it| it.level < level));
-    lagging.map(|(member, _)| hint(member)).collect()
-}
-
-/// Returns the members, including this node, whose setting holds the cluster below a format level.
-pub(crate) async fn holding(
-    lifecycle: &Lifecycle,
-    running: &Running,
-    level: u8,
-    deadline: Instant,
-) -> Vec<Hint> {
-    let mut holding = Vec::new();
-    if lifecycle.options.level_hold.get().is_some() && lifecycle.level_allowed() < level {
-        holding.push(Hint { id: running.name.id, address: lifecycle.config.address().to_owned() });
-    }
-    for (member, answer) in supported(running, deadline).await {
-        if answer.is_some_and(|it| it.level < level && it.reads(level)) {
-            holding.push(hint(member));
-        }
-    }
-    holding
-}
-
-/// Returns the other members, each with its answer if that came until `deadline`.
-async fn supported(running: &Running, deadline: Instant) -> Vec<(Target, Option<Supported>)> {
+/// Returns the other members, each with its answer if that came in time.
+async fn supported(lifecycle: &Lifecycle, running: &Running) -> Vec<(Target, Option<Supported>)> {
     let members = running.others();
+    let deadline = lifecycle.runtime.now() + ANSWER_TIMEOUT;
     let answers = join_all(members.iter().map(|member| running.network.level_of(member, deadline))).await;
     members.into_iter().zip(answers).collect()
 }
 
-fn lowest(lifecycle: &Lifecycle, supported: &[(Target, Option<Supported>)]) -> u8 {
-    let levels = supported.iter().map(|(_, answer)| answer.map_or(0, |it| it.level));
-    levels.fold(lifecycle.level_allowed(), u8::min)
+/// Returns the highest level to which all members agree, unless no node would serve at it.
+fn common_level(lifecycle: &Lifecycle, supported: &[(Target, Option<Supported>)]) -> Option<u8> {
+    let levels = supported.iter().map(|(_, answer)| answer.map_or(SERVING_LEVEL, |it| it.level));
+    Some(levels.fold(lifecycle.level_allowed(), u8::min)).filter(|level| *level >= SERVING_LEVEL)
 }
 
-fn hint(member: Target) -> Hint {
-    Hint { id: member.name.id, address: member.address }
-}
-
+/// Time between two checks for members that are too old.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between the starts of the first two attempts of a new leader. It doubles with each further one, up to
 /// [`INTERVAL_MAX`].
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-const INTERVAL_MAX: Duration = Duration::from_millis(500);
+pub(super) const INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// Timeout for the answers of the members. A member that is down is asked all the time, so that its answer
 /// comes as soon as it runs.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -12,7 +12,6 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 
-use crate::config::NodeConfig;
 use crate::consensus::introduction::Introduction;
 use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
@@ -96,7 +95,7 @@ async fn moved(
             continue;
         }
         let is_named = match here {
-            Some(other) => is_ordered || is_address_of(&lifecycle.config, &other, &found.address),
+            Some(other) => is_ordered || is_address_of(&other, &found.address),
             // Behind NAT, a node may not reach itself. Another member has reached it.
             None => *id == running.name.id && found.is_only,
         };
@@ -117,12 +116,8 @@ fn is_ordered(host: &AnyHost, node: u64, address: &str) -> bool {
 
 /// Returns whether the node that has answered at `address` has it in its settings. While host names are outdated, it
 /// may also answer under the name of another member.
-fn is_address_of(config: &NodeConfig, other: &Introduction, address: &str) -> bool {
-    match &other.address {
-        Some(own) => own == address || plant::ADDRESS_BY_GUESS.is_planted(),
-        // The first version gives no address, so this node's list speaks for it.
-        None => other.info.is_none() && config.members.contains(&(other.configured, address.to_owned())),
-    }
+fn is_address_of(other: &Introduction, address: &str) -> bool {
+    other.address.as_ref().is_some_and(|own| own == address || plant::ADDRESS_BY_GUESS.is_planted())
 }
 
 async fn write_addresses(lifecycle: &Lifecycle, running: &Running, moved: BTreeMap<u64, Member>) {

@@ -14,15 +14,10 @@ use crate::machine::HistoryLimits;
 use crate::network::method;
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
-use crate::state::levels::RETENTION_LEVEL;
 use crate::state::retention::{HistoryBudget, RETAINED_AGE_MS, Retention};
 
 /// Adjusts the retention while this node is the leader, until the node stops.
 pub(super) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
-    let mut applied = running.raft.watch_apply_progress();
-    if applied.wait_until(|_| lifecycle.host.level() >= RETENTION_LEVEL).await.is_err() {
-        return;
-    }
     // Last answers of the other members. A member that is down still has its small disk when it comes back.
     let mut budgets = BTreeMap::new();
     loop {

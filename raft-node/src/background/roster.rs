@@ -16,7 +16,6 @@ use crate::network::method;
 use crate::outcome::{ChangeError, RosterError};
 use crate::requests::membership::{Work, acknowledging};
 use crate::requests::roster::{is_published, own_profile, publish_here};
-use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{Registration, address_in};
 use crate::types::StoredMembership;
 
@@ -34,9 +33,7 @@ pub(super) async fn publish(lifecycle: Arc<Lifecycle>, running: Running) {
             continue;
         };
         // An outdated state may have other URLs than the ones to keep.
-        if lifecycle.host.level() < REGISTRY_LEVEL
-            || lifecycle.settings.is_address_guessed && !lifecycle.hears_leader()
-        {
+        if lifecycle.settings.is_address_guessed && !lifecycle.hears_leader() {
             continue;
         }
         if is_published(&lifecycle.config, &lifecycle.host, &running, &profile) {

@@ -20,8 +20,6 @@ use crate::types::LogId;
 /// Checks the free space until the node stops. A new leader checks it immediately.
 pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut roles = running.roles.clone();
-    // Last time at which a member of an earlier version was asked to lead. It may have no space either.
-    let mut tried_at: Option<Instant> = None;
     // Time of the last reclaim, and the last applied entry at that time.
     let mut reclaimed: Option<(Instant, Option<LogId>)> = None;
     loop {
@@ -36,14 +34,8 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals
         let (now, applied) = (lifecycle.runtime.now(), lifecycle.host.applied().log_id);
         let mut wait = INTERVAL;
         if is_full && leads {
-            let tries_earlier = tried_at.is_none_or(|at| now >= at + EARLIER_VERSION_PAUSE);
-            match find_successor(&lifecycle.runtime, &running, tries_earlier).await {
-                Successor::Ready(id, disk) => {
-                    if disk == MemberDisk::Unreported {
-                        tried_at = Some(now);
-                    }
-                    give_way(&running, id).await;
-                }
+            match find_successor(&lifecycle.runtime, &running).await {
+                Successor::Ready(id) => give_way(&running, id).await,
                 Successor::Behind => wait = lifecycle.config.timers.heartbeat,
                 Successor::None => {
                     ticks::free_space(&lifecycle.host, &lifecycle.runtime, &running, &proposals).await
@@ -72,14 +64,14 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals
 #[derive(Debug, PartialEq, Eq)]
 enum Successor {
     /// This one can take over now.
-    Ready(u64, MemberDisk),
+    Ready(u64),
     /// It has space, but lacks committed entries, or it is not known yet whether there is one.
     Behind,
     /// A majority of the voters has no space, and no other voter reports any.
     None,
 }
 
-async fn find_successor(runtime: &Runtime, running: &Running, tries_earlier: bool) -> Successor {
+async fn find_successor(runtime: &Runtime, running: &Running) -> Successor {
     let patience = running.network.answer_timeout();
     let asked = acknowledging(running, patience);
     let mut disks = disks_of(running, asked, runtime.now() + patience).await;
@@ -88,25 +80,18 @@ async fn find_successor(runtime: &Runtime, running: &Running, tries_earlier: boo
     disks.retain(|id, _| voters.contains(id));
     let matched = |id: &u64| metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
     let is_ready = |id: &u64| matched(id) >= metrics.cluster_committed;
-    choose(voters.len(), &disks, tries_earlier, is_ready)
+    choose(voters.len(), &disks, is_ready)
 }
 
 /// Chooses among the other voters that have reported their disks. There are `count` voters.
-fn choose(
-    count: usize,
-    disks: &BTreeMap<u64, MemberDisk>,
-    tries_earlier: bool,
-    is_ready: impl Fn(&u64) -> bool,
-) -> Successor {
-    let with = |wanted| disks.iter().filter(move |(_, disk)| **disk == wanted);
-    let earlier = with(MemberDisk::Unreported).filter(|_| tries_earlier);
-    let mut candidates = with(MemberDisk::Free).chain(earlier).peekable();
+fn choose(count: usize, disks: &BTreeMap<u64, MemberDisk>, is_ready: impl Fn(&u64) -> bool) -> Successor {
+    let mut candidates = disks.iter().filter(|(_, disk)| **disk == MemberDisk::Free).peekable();
     if candidates.peek().is_none() {
         // A leader that was just elected has not heard from a majority yet.
         return if disks.len() + 1 > count / 2 { Successor::None } else { Successor::Behind };
     }
     let ready = candidates.find(|(id, _)| is_ready(id));
-    ready.map_or(Successor::Behind, |(id, disk)| Successor::Ready(*id, *disk))
+    ready.map_or(Successor::Behind, |(id, _)| Successor::Ready(*id))
 }
 
 async fn give_way(running: &Running, successor: u64) {
@@ -121,8 +106,6 @@ async fn give_way(running: &Running, successor: u64) {
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Minimum time between two attempts to reclaim the space of a few deleted keys.
 const RECLAIM_PAUSE: Duration = Duration::from_secs(5);
-/// Minimum time between two attempts to let a member of an earlier version lead.
-const EARLIER_VERSION_PAUSE: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -131,33 +114,22 @@ mod tests {
 
     const FULL: MemberDisk = MemberDisk::Full(Shortage { free: 1, reserve: 2 });
 
-    fn chosen(count: usize, disks: &[(u64, MemberDisk)], tries_earlier: bool, ready: &[u64]) -> Successor {
-        choose(count, &disks.iter().copied().collect(), tries_earlier, |id| ready.contains(id))
+    fn chosen(count: usize, disks: &[(u64, MemberDisk)], ready: &[u64]) -> Successor {
+        choose(count, &disks.iter().copied().collect(), |id| ready.contains(id))
     }
 
     #[test]
     fn a_voter_with_space_leads_as_soon_as_it_has_all_entries() {
         let disks = [(1, FULL), (2, MemberDisk::Free), (3, MemberDisk::Free)];
-        assert_eq!(chosen(4, &disks, true, &[1, 3]), Successor::Ready(3, MemberDisk::Free));
-        assert_eq!(chosen(4, &disks, true, &[1]), Successor::Behind);
+        assert_eq!(chosen(4, &disks, &[1, 3]), Successor::Ready(3));
+        assert_eq!(chosen(4, &disks, &[1]), Successor::Behind);
     }
 
     #[test]
     fn the_disks_are_full_only_if_those_of_a_majority_are() {
-        assert_eq!(chosen(1, &[], true, &[]), Successor::None);
-        assert_eq!(chosen(2, &[], true, &[]), Successor::Behind);
-        assert_eq!(chosen(3, &[(2, FULL)], true, &[2]), Successor::None);
-        assert_eq!(chosen(5, &[(2, FULL)], true, &[2]), Successor::Behind);
-    }
-
-    #[test]
-    fn a_member_of_an_earlier_version_is_tried_after_the_others_and_not_all_the_time() {
-        let earlier = (1, MemberDisk::Unreported);
-        assert_eq!(
-            chosen(3, &[earlier, (2, MemberDisk::Free)], true, &[1, 2]),
-            Successor::Ready(2, MemberDisk::Free)
-        );
-        assert_eq!(chosen(3, &[earlier, (2, FULL)], true, &[1, 2]), Successor::Ready(1, earlier.1));
-        assert_eq!(chosen(3, &[earlier, (2, FULL)], false, &[1, 2]), Successor::None);
+        assert_eq!(chosen(1, &[], &[]), Successor::None);
+        assert_eq!(chosen(2, &[], &[]), Successor::Behind);
+        assert_eq!(chosen(3, &[(2, FULL)], &[2]), Successor::None);
+        assert_eq!(chosen(5, &[(2, FULL)], &[2]), Successor::Behind);
     }
 }

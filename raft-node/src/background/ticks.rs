@@ -12,7 +12,6 @@ use crate::requests::proposals::Proposals;
 use crate::requests::sessions::capacity;
 use crate::state::any_machine::AnyHost;
 use crate::state::entry::{EntryContent, Order};
-use crate::state::levels::{LARGE_LEVEL, LONG_STEPS_LEVEL};
 use crate::state::session::lifetime;
 
 /// Proposes ticks while this node is the leader: at least once per second while the machine waits for a time, and otherwise
@@ -23,7 +22,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
         wait = INTERVAL;
         // The estimate counts from the first call after an entry.
         lifecycle.estimate_clock_ms();
-        if !running.leads() || lifecycle.host.level() == 0 || lifecycle.lacks_majority() {
+        if !running.leads() || lifecycle.lacks_majority() {
             continue;
         }
         limit_history(&lifecycle, &running, &proposals).await;
@@ -50,7 +49,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
 fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
     let host = &lifecycle.host;
     // This keeps the clock running, which takes a longer pause for a suspended machine.
-    let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
+    let clock_ms = lifecycle.clock_ms(running);
     let sessions = host.sessions();
     let has_short_sessions = lifetime::shortened(sessions.sessions, capacity(host)).is_some();
     if has_short_sessions || is_history_crowded(&lifecycle.host) {
@@ -61,7 +60,7 @@ fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
         return false;
     };
     let next_tick_ms = host.applied().time_ms + IDLE_TICK_INTERVAL.as_millis() as u64;
-    host.level() < LONG_STEPS_LEVEL || clock_ms >= expiry_ms.min(next_tick_ms)
+    clock_ms >= expiry_ms.min(next_tick_ms)
 }
 
 /// Returns whether the history is above its limits or was cut short. That ends within minutes of the cluster clock.
@@ -73,7 +72,6 @@ fn is_history_crowded(host: &AnyHost) -> bool {
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
 async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
     if let Some(limits) = lifecycle.options.history.limits()
-        && lifecycle.host.level() >= LARGE_LEVEL
         && lifecycle.host.history_limits() != limits
     {
         // The next round looks at the state again.
@@ -83,7 +81,7 @@ async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Pro
 
 /// Removes the history, because the disk is full.
 pub(crate) async fn free_space(host: &AnyHost, runtime: &Runtime, running: &Running, proposals: &Proposals) {
-    while host.level() > 0 && host.has_history() && tick(runtime, running, proposals, true).await {}
+    while host.has_history() && tick(runtime, running, proposals, true).await {}
 }
 
 /// Advances the cluster clock by `time` at once. Returns whether that is known to be committed.

@@ -27,8 +27,7 @@ pub(crate) struct Introduction {
     /// Ids in the node's configuration, in ascending order.
     #[serde(rename = "l")]
     pub(crate) listed: Vec<u64>,
-    /// Address of the node, if an operator has set it. Members of earlier versions do not send this field and the
-    /// following ones.
+    /// Address of the node, if an operator has set it.
     #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
     pub(crate) address: Option<String>,
     /// Vote of the node and the end of its log, once it has a cluster.
@@ -46,9 +45,16 @@ pub(crate) struct Introduction {
     /// Number of installed bytes of a snapshot, while the node installs one.
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
     pub(crate) installed: Option<u64>,
-    /// Not sent by version 0.1.1 and earlier ones.
-    #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) info: Option<Box<NodeInfo>>,
+    /// It has a default, so that a node which is too old to send it can be named.
+    #[serde(rename = "x", default)]
+    pub(crate) info: Box<NodeInfo>,
+}
+
+impl Introduction {
+    /// Returns whether the node runs a version before 0.1.4, which settles rival histories by other rules.
+    pub(crate) fn is_too_old(&self) -> bool {
+        !self.info.compares_histories
+    }
 }
 
 /// State of a node and of its cluster, from which other nodes decide what to do.
@@ -72,15 +78,12 @@ pub(crate) struct NodeInfo {
     /// Another member remembers entries that the node has acknowledged, and lacks.
     #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_old_copy: bool,
-    /// The node decides between rival clusters by their histories. Version 0.1.3 and earlier ones do not.
+    /// The node decides between rival clusters by their histories. See [`Introduction::is_too_old`].
     #[serde(rename = "h", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) compares_histories: bool,
-    /// The node takes revisions for no proof that a restored cluster has all changes. Version 0.1.4 and earlier ones do.
+    /// Always set: without it, version 0.1.5 would take revisions for proof that a restored cluster has all changes.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) compares_contents: bool,
-    /// Another member of its cluster does not compare contents. All members must decide alike, so this one does not either.
-    #[serde(rename = "j", default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_earlier_mate: bool,
     /// Fingerprint of its state, once it has heard of a cluster that was restored from its revision or a later one.
     #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
     pub(crate) contents: Option<Contents>,
@@ -90,7 +93,7 @@ pub(crate) struct NodeInfo {
     /// Cluster with data that this empty node has met.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub(crate) known_cluster: Option<u128>,
-    /// See [`StartupSettings::objection`](crate::startup::StartupSettings::objection). Version 0.1.5 and earlier ones do not
+    /// See [`StartupSettings::objection`](crate::startup::StartupSettings::objection). Version 0.1.5 does not
     /// send this field and the next.
     #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
     pub(crate) objection: Option<String>,
@@ -113,7 +116,7 @@ pub(crate) struct NodeInfo {
     /// Last entry of its log.
     #[serde(rename = "e")]
     pub(crate) last_entry: Option<Witness>,
-    /// Last command that it has applied, since format level 8.
+    /// Last command that it has applied.
     #[serde(rename = "i", default, skip_serializing_if = "Option::is_none")]
     pub(crate) tip: Option<Tip>,
     /// Sender and receiver have committed different logs.
@@ -121,9 +124,9 @@ pub(crate) struct NodeInfo {
     pub(crate) is_apart: bool,
     #[serde(rename = "v")]
     pub(crate) revision: u64,
-    /// Number of versioned rows. Version 0.1.4 and earlier ones do not send this field and the next. Both are only for people.
-    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
-    pub(crate) key_count: Option<u64>,
+    /// Number of versioned rows. This field and the next are only for people.
+    #[serde(rename = "k", default)]
+    pub(crate) key_count: u64,
     /// Wall clock of the last revision in milliseconds since the Unix epoch, if it is known.
     #[serde(rename = "n", default, skip_serializing_if = "Option::is_none")]
     pub(crate) written_ms: Option<u64>,

@@ -29,9 +29,10 @@ impl Lifecycle {
         let is_mate = own.cluster.is_some()
             && other.cluster == own.cluster
             && other.name.incarnation != own.incarnation;
-        let Some(info) = other.info.as_ref().filter(|_| is_mate && !plant::FORK_IGNORED.is_planted()) else {
+        if !is_mate || other.is_too_old() || plant::FORK_IGNORED.is_planted() {
             return false;
-        };
+        }
+        let info = &other.info;
         // A node that is up to date with its leader has all that was committed before its start.
         let has_leader_forgotten =
             self.hears_leader() && other.memory.of(own.incarnation) > self.progress().last;

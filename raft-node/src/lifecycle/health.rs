@@ -19,6 +19,8 @@ pub(crate) struct Findings {
     pub(crate) is_stop_unrecorded: AtomicBool,
     pub(crate) scrubbed_ms: Mutex<Option<u64>>,
     pub(crate) unreached_voters: Mutex<Vec<u64>>,
+    /// A node was heard whose version is too old.
+    pub(super) has_met_old_version: AtomicBool,
     /// Leaders by their terms, each with the time at which it became known.
     elections: Mutex<BTreeMap<u64, (u64, Instant)>>,
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -36,7 +37,7 @@ impl Lifecycle {
             memory: self.memory(),
             seen_at,
             installed: self.host.snapshots.installed(),
-            info: Some(Box::new(self.info(&identity, other))),
+            info: Box::new(self.info(&identity, other)),
         }
     }
 
@@ -84,7 +85,6 @@ impl Lifecycle {
             is_old_copy: !self.contacts.is_whole(),
             compares_histories: true,
             compares_contents: true,
-            has_earlier_mate: self.has_earlier_mate(&head),
             // A failed read has been reported as damage.
             contents: self.knows_descendant(&head, other).then(|| self.host.contents().ok()).flatten(),
             has_set_aside: self.settings.has_set_aside,
@@ -100,20 +100,11 @@ impl Lifecycle {
             tip: head.lineage.tip(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
-            key_count: Some(self.host.row_count() as u64),
+            key_count: self.host.row_count() as u64,
             written_ms: self.host.written_ms(),
             has_writes: self.has_writes(identity),
             serves: !has_departed && !self.is_premature() && self.hears_leader(),
         }
-    }
-
-    /// Returns whether another member was last heard with a version that does not compare contents.
-    fn has_earlier_mate(&self, head: &StateHead) -> bool {
-        let is_member = |peer: &Report| {
-            let member = head.membership.get_node(&peer.name.id);
-            member.is_some_and(|member| member.incarnation == peer.name.incarnation)
-        };
-        self.lock().reports.all().iter().any(|peer| is_member(peer) && !peer.info.compares_contents)
     }
 
     /// Returns whether `other`, or a node that was heard before, was restored from a state that may include this one.
@@ -124,7 +115,7 @@ impl Lifecycle {
             source.is_some_and(|source| source.cluster == head.cluster && source.revision >= head.revision())
         };
         head.cluster.is_some()
-            && (other.and_then(|other| other.info.as_deref()).is_some_and(is_descendant)
+            && (other.is_some_and(|other| is_descendant(&other.info))
                 || self.lock().reports.all().iter().any(|peer| is_descendant(&peer.info)))
     }
 
@@ -164,11 +155,8 @@ impl Lifecycle {
         if members.is_empty() {
             members.clone_from(&identity.founding);
         }
-        let listed = self.config.members.iter().find(|(id, _)| *id == other.configured);
         let by_address = || {
-            // This node's list may have other numbers than the sender's. The first version gives no address.
-            let listed = listed.filter(|_| other.info.is_none()).map(|(_, address)| address);
-            let address = other.address.as_ref().or(listed)?;
+            let address = other.address.as_ref()?;
             members.iter().find(|(_, member)| member.address == *address)
         };
         let (id, member) = members.get_key_value(&other.name.id).or_else(by_address)?;
@@ -177,6 +165,9 @@ impl Lifecycle {
 
     /// Processes the introduction of another node.
     pub(crate) fn hear(self: &Arc<Self>, other: Introduction, via: Via) {
+        if other.is_too_old() {
+            return self.report_old_version(&other);
+        }
         let identity = self.identity();
         let is_apart = self.is_apart_from(&other);
         match identity.cluster {
@@ -193,6 +184,18 @@ impl Lifecycle {
         report.info.is_apart = is_apart;
         self.lock().reports.add(report, via);
         self.consider();
+    }
+
+    /// Logs the first node that is too old. It counts as silent, so that neither side gives up data for the other.
+    fn report_old_version(&self, other: &Introduction) {
+        if !self.findings.has_met_old_version.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                address = other.address,
+                "node {} runs a version before 0.1.4, which cannot be upgraded node by node: stop all nodes, then start \
+                 all of them with this version",
+                other.configured
+            );
+        }
     }
 }
 

@@ -88,6 +88,10 @@ impl Lifecycle {
         if other.name.incarnation != from || other.cluster != Some(running.cluster) {
             return Err(Denied::NotRunning);
         }
+        if other.is_too_old() {
+            self.hear(other, Via::Call(header.to));
+            return Err(Denied::NotRunning);
+        }
         if self.is_clone(running, &other, ctx).await {
             running.network.return_paths.note_clone(process);
             return Err(Denied::NotRunning);
@@ -120,8 +124,7 @@ impl Lifecycle {
         let now = self.runtime.now();
         let patience = (network.timers.heartbeat + network.round_trips(1)).min((ctx.deadline - now) / 2);
         let there = network.hello(&written, &self.introduction(None), now + patience).await;
-        let process = |node: &Introduction| node.info.as_ref().map(|info| info.process);
-        there.is_ok_and(|there| there.name == caller.name && process(&there) != process(caller))
+        there.is_ok_and(|there| there.name == caller.name && there.info.process != caller.info.process)
     }
 
     /// Processes the answer of a node to which this one introduced itself.
@@ -131,7 +134,6 @@ impl Lifecycle {
         self.hear(other, via);
         if cluster.is_some()
             && cluster == self.identity().cluster
-            // A member of an earlier version does not send these fields, so this node continues to ask.
             && let Some((progress, voters)) = standing
             && let Standing::Asking(answers) = &mut self.contacts.lock().standing
         {
@@ -144,7 +146,7 @@ impl Lifecycle {
         let own = self.identity().incarnation;
         self.find_member(other);
         if self.identity().ancestry.is_none()
-            && let Some(ancestry) = other.info.as_ref().and_then(|info| info.ancestry.clone())
+            && let Some(ancestry) = other.info.ancestry.clone()
         {
             self.amend_identity(|identity| identity.ancestry = Some(ancestry));
         }
@@ -174,8 +176,7 @@ impl Lifecycle {
         });
     }
 
-    /// Looks for a member at the address in its introduction, or at the one in this node's configuration, if
-    /// it is not known to be there.
+    /// Looks for a member at the address in its introduction, if it is not known to be there.
     pub(super) fn find_member(self: &Arc<Self>, other: &Introduction) {
         let (own, incarnation) = (self.identity().incarnation, other.name.incarnation);
         let Some(network) = self.network.get().filter(|_| incarnation != own) else { return };
@@ -187,12 +188,7 @@ impl Lifecycle {
         let Some(written) = self.written_address(incarnation) else { return };
         let known = network.addresses.moved(incarnation);
         let named = other.address.as_ref().filter(|named| *named != known.as_ref().unwrap_or(&written));
-        // The first version gives no address.
-        let listed =
-            self.config.members.iter().find(|(id, _)| *id == other.configured && other.info.is_none());
-        let listed =
-            listed.map(|(_, address)| address).filter(|listed| known.is_none() && **listed != written);
-        let Some(address) = named.or(listed).cloned() else { return };
+        let Some(address) = named.cloned() else { return };
         let lifecycle = Arc::clone(self);
         let network = Arc::clone(network);
         self.runtime.spawn("find a member", async move {

@@ -214,7 +214,7 @@ pub(crate) struct Append {
     /// Last timestamp that the sender has received from the receiver. It was created before this message.
     #[serde(rename = "s")]
     pub(crate) stamp: Option<Stamp>,
-    /// Log positions that the members have acknowledged; only in heartbeats. Earlier versions do not send it.
+    /// Log positions that the members have acknowledged; only in heartbeats.
     #[serde(rename = "m", default, skip_serializing_if = "MemberRecords::is_empty")]
     pub(crate) memory: MemberRecords,
 }
@@ -391,7 +391,7 @@ pub(crate) enum AskAnswer {
         revision: u64,
         #[serde(rename = "d")]
         detail: Bytes,
-        /// State of the leader that includes the write. Earlier versions do not send it.
+        /// State of the leader that includes the write. Version 0.1.5 does not send it.
         #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
         applied_at: Option<AppliedAt>,
     },
@@ -427,7 +427,7 @@ pub(crate) struct AppliedAt {
 pub(crate) struct Supported {
     #[serde(rename = "i")]
     pub(crate) incarnation: u128,
-    /// Highest level to which the node agrees. Leaders of all versions stay at or below it.
+    /// Highest level to which the node agrees.
     #[serde(rename = "l")]
     pub(crate) level: u8,
     /// Higher level that its program supports, if a setting holds it back.

@@ -36,12 +36,6 @@ pub trait KnownAddresses: Send + Sync + 'static {
     }
 }
 
-/// Name of [`KnownAddresses`] in version 0.1.0.
-pub use self::KnownAddresses as Resolver;
-/// Name of [`NameCache`] in version 0.1.0.
-#[deprecated(note = "it is now `NameCache`")]
-pub type SystemNames = NameCache;
-
 /// Waits until `address` is known, until `deadline` at most.
 pub(crate) async fn known(
     addresses: &dyn KnownAddresses,

@@ -9,7 +9,6 @@ use crate::outcome::ChangeError;
 use crate::requests::membership;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::entry::Order;
-use crate::state::levels::SIZE_LEVEL;
 
 impl<S: StateMachine> Node<S> {
     /// Returns the size in the applied state; `None` if none was ever ordered.
@@ -18,11 +17,10 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.host.cluster_size()
     }
 
-    /// Stores a size, if this node is the leader and the format level allows it. Returns whether the size is known to
-    /// be applied.
+    /// Stores a size, if this node is the leader. Returns whether the size is known to be applied.
     #[doc(hidden)]
     pub async fn order_size(&self, voters: u64, deadline: Instant) -> bool {
-        let Some(running) = self.lifecycle.running().filter(|_| self.level() >= SIZE_LEVEL) else {
+        let Some(running) = self.lifecycle.running() else {
             return false;
         };
         self.enter(self.proposals.order(running, &Order::Resize { voters }, deadline)).await.is_some()

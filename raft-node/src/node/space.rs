@@ -20,8 +20,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether another call may drop more.
     #[doc(hidden)]
     pub async fn shorten_history(&self, deadline: Instant) -> bool {
-        let Some(running) = self.lifecycle.running().filter(|running| running.leads() && self.level() > 0)
-        else {
+        let Some(running) = self.lifecycle.running().filter(|running| running.leads()) else {
             return false;
         };
         let order = Order::Tick { wall_ms: self.lifecycle.runtime.wall_ms(), frees_space: true };

@@ -30,7 +30,7 @@ impl<S: StateMachine> Node<S> {
         let network = Arc::clone(&running.network);
         self.lifecycle.runtime.spawn("watch notice", async move {
             let deadline = now + watch_notice::INTERVAL;
-            // A leader of an earlier version does not know the method. Changes then arrive with its heartbeats.
+            // If the call fails, changes arrive with the leader's heartbeats.
             let _: Result<(), CallError<Denied>> =
                 network.call(&leader, method::WATCHED, Lane::Normal, deadline, ()).await;
         });

@@ -13,9 +13,6 @@ use rpc_core::rpc::meta::Trace;
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{Instant, Runtime};
 
-/// Name of [`TraceStep`] in version 0.1.0.
-pub use raft_types::TraceStep as Step;
-
 /// Maximum number of stored steps. Above it, the oldest one is removed.
 pub const SPANS_MAX: usize = 1_024;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rpc_core::peer::Peer;
-use rpc_core::rpc::{CallError, Code};
+use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
@@ -73,8 +73,7 @@ impl Donors {
                 service.call(method::COPY, &request).deadline(deadline).once().await;
             match answer {
                 Ok(copy) => return copy,
-                // Neither an earlier version nor a node without this cluster's data will ever have one.
-                Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => return None,
+                // A node without this cluster's data will never have one.
                 Err(CallError::Method(Denied::Cluster(_))) => return None,
                 Err(_) => resolver.unanswered(address, socket),
             }

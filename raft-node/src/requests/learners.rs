@@ -27,7 +27,6 @@ pub(crate) async fn learners(
         Route::Here(running) => learners_here(lifecycle, running).await,
         Route::There(running, leader) => {
             let call = running.network.call(&leader, method::LEARNERS, Lane::Control, deadline, ());
-            // A leader of an earlier version does not support this method.
             call.await.ok().flatten()
         }
         Route::Nowhere(refusal) => return Err(refusal),

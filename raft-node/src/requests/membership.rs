@@ -153,6 +153,9 @@ pub(crate) async fn change_here(
     deadline: Instant,
 ) -> Result<u64, ChangeError> {
     let Some(running) = lifecycle.running() else { return Err(ChangeError::Refused(NodeRefusal::NotMember)) };
+    if !lifecycle.has_serving_level() {
+        return Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None }));
+    }
     let deadline = answer_by(lifecycle.runtime.now(), deadline);
     let waiting = lifecycle.runtime.timeout_at(deadline, lifecycle.changed.lock());
     let Ok(mut changed) = waiting.await else {
@@ -185,7 +188,7 @@ impl Work {
     /// Begins a change. Fails if this node is not the leader.
     pub(crate) fn of_leader(lifecycle: &Arc<Lifecycle>) -> Result<Self, ChangeError> {
         match lifecycle.running() {
-            Some(running) if running.leads() => {
+            Some(running) if running.leads() && lifecycle.has_serving_level() => {
                 Ok(Self { lifecycle: Arc::clone(lifecycle), running: running.clone() })
             }
             Some(_) => Err(ChangeError::Refused(NodeRefusal::NotLeader { leader: None })),
@@ -426,8 +429,7 @@ impl Work {
         };
         // An outdated name may lead to the node of another member, which would then be stored under it.
         if let Some(own) = other.address.as_deref().filter(|own| *own != address) {
-            let is_listed =
-                other.info.as_ref().is_some_and(|info| info.listed.iter().any(|it| it == address));
+            let is_listed = other.info.listed.iter().any(|it| it == address);
             let is_seated = self.members_at(own).iter().any(|id| Some(*id) != old.map(|(id, _)| id));
             if is_listed || is_seated && other.cluster.is_none() {
                 return Err(ChangeError::Unreachable { address: address.to_owned() });
@@ -472,9 +474,7 @@ impl Work {
         let Newcomer { name, is_named, number } = newcomer;
         let level = self.lifecycle.host.level();
         let target = Target { name, address };
-        if level > 0
-            && !self.running.network.level_of(&target, deadline).await.is_some_and(|it| it.reads(level))
-        {
+        if !self.running.network.level_of(&target, deadline).await.is_some_and(|it| it.reads(level)) {
             let step = format!(
                 "the node at {} runs an older version, which cannot read the cluster's data",
                 target.address

@@ -27,7 +27,7 @@ use super::batcher::Batcher;
 use super::leader::{ROUTE_BACKOFF, ROUTE_PAUSE, Route, await_leader, refusal, route};
 use super::own_writes::OwnWrites;
 use super::read_index;
-use crate::command::{BODY_SIZE_MAX, Reply, SMALL_BODY_SIZE_MAX};
+use crate::command::Reply;
 use crate::config::Timers;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;
@@ -39,7 +39,6 @@ use crate::requests::propose_error::{ProposeError, word_of};
 use crate::state::any_machine::AnyHost;
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
-use crate::state::levels::{HUGE_LEVEL, LARGE_LEVEL};
 use crate::storage::log::LogStore;
 use crate::storage::space::DiskSpace;
 
@@ -140,6 +139,10 @@ impl Proposals {
                 if lost && matches!(command, ClientCommand::Write { .. }) { resolve_at } else { deadline };
             let answer = match self.route() {
                 Ok(Route::Here(_)) => self.attempt(&command, deadline).await,
+                // The leader may run an older program, whose cluster is at a level that lacks this command.
+                Ok(Route::There(..)) if !self.lifecycle.has_serving_level() => {
+                    Err(NodeRefusal::NotLeader { leader: None }.into())
+                }
                 // Commands without a session renew leases, and must not wait behind a flood of writes.
                 Ok(Route::There(..))
                     if place.is_none() && !matches!(command, ClientCommand::Submit { .. }) =>
@@ -153,15 +156,7 @@ impl Proposals {
                 }
                 Ok(Route::There(running, leader)) => {
                     let span = self.spans.begin(|| TraceStep::Forwarded { to: leader.name.id });
-                    let answer = forwards::forward(
-                        &self.forwards,
-                        self.host.level(),
-                        running,
-                        leader,
-                        &command,
-                        until,
-                    )
-                    .await;
+                    let answer = forwards::forward(&self.forwards, running, leader, &command, until).await;
                     let answer =
                         answer.inspect(|answer| self.note_own_write(answer)).and_then(forwards::reply_in);
                     span.end(word_of(&answer));
@@ -202,10 +197,6 @@ impl Proposals {
     /// Proposes an admitted command on this node, once.
     async fn attempt(&self, command: &ClientCommand, deadline: Instant) -> Result<Reply, ProposeError> {
         let running = self.lifecycle.running().ok_or(NodeRefusal::NotMember)?;
-        if self.host.cluster().is_none() {
-            // The founding command must be the first one in the log.
-            return Err(NodeRefusal::NotLeader { leader: None }.into());
-        }
         if self.log.stall().is_blocked() {
             // The command is tried again, at the successor or after the stall.
             return Err(NodeRefusal::NotLeader { leader: running.other_leader() }.into());
@@ -251,6 +242,10 @@ impl Proposals {
         command: &ClientCommand,
         deadline: Instant,
     ) -> Result<Reply, ProposeError> {
+        if !self.lifecycle.has_serving_level() {
+            // The entry that founds the cluster or raises its level must come first.
+            return Err(NodeRefusal::NotLeader { leader: None }.into());
+        }
         // Writes that free space are accepted, as are all small commands: a client needs a session to remove
         // anything. A large write is checked after its turn has come, because the earlier ones need space too.
         if let ClientCommand::Write { body, .. } = command
@@ -265,10 +260,6 @@ impl Proposals {
             }
         }
         let (wall_ms, clock_ms) = (self.runtime.wall_ms(), self.lifecycle.clock_ms(running));
-        if matches!(command, ClientCommand::Submit { .. }) && clock_ms.is_none() {
-            // This node has not applied the entry yet that allows such commands.
-            return Err(NodeRefusal::NotLeader { leader: None }.into());
-        }
         let max = self.body_size_max;
         let bytes = command
             .encode(wall_ms, clock_ms)
@@ -278,8 +269,11 @@ impl Proposals {
 
     /// Proposes an order of the leader, once. Returns the reply if it was applied in time.
     pub(crate) async fn order(&self, running: &Running, order: &Order, deadline: Instant) -> Option<Reply> {
-        let clock_ms = self.lifecycle.clock_ms(running).unwrap_or_default();
-        match EntryContent::encode_order(order, clock_ms) {
+        let needs_level = !matches!(order, Order::Found { .. } | Order::Raise { .. });
+        if needs_level && !self.lifecycle.has_serving_level() {
+            return None;
+        }
+        match EntryContent::encode_order(order, self.lifecycle.clock_ms(running)) {
             Ok(bytes) => self.propose_bytes(running, bytes, deadline).await.ok(),
             Err(error) => {
                 tracing::error!(%error, "an order of the leader could not be encoded");
@@ -359,15 +353,7 @@ impl Proposals {
         if self.is_closed() {
             return Err(NodeRefusal::Draining);
         }
-        let size = command.size();
-        // Programs before these levels do not read larger entries.
-        if size > SMALL_BODY_SIZE_MAX && self.host.level() < LARGE_LEVEL {
-            return Err(NodeRefusal::TooLarge { size, max: SMALL_BODY_SIZE_MAX });
-        }
-        if size > BODY_SIZE_MAX && self.host.level() < HUGE_LEVEL {
-            return Err(NodeRefusal::TooLarge { size, max: BODY_SIZE_MAX });
-        }
-        self.capacity.admit(size)
+        self.capacity.admit(command.size())
     }
 }
 

@@ -19,7 +19,7 @@
 //! - **An old copy of a data folder** has an old vote. Its node is a witness only once it would also answer a heartbeat.
 //!
 //! In all other cases openraft confirms the leader by heartbeats, and names the reason if it cannot: a follower is late or has another
-//! vote, the leader is new, or the cluster is below [`WITNESS_LEVEL`]. [`read_alone`] decides when a node needs no confirmation.
+//! vote, or the leader is new. [`read_alone`] decides when a node needs no confirmation.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -44,7 +44,6 @@ use crate::observe::spans::TraceStep;
 use crate::outcome::NodeRefusal;
 use crate::plant;
 use crate::state::any_machine::AnyHost;
-use crate::state::levels::WITNESS_LEVEL;
 use crate::storage::log::LogStore;
 use crate::types::{StoredMembership, TypeConfig};
 
@@ -110,10 +109,7 @@ async fn ask_leader(
     deadline: Instant,
 ) -> ReadIndex {
     let bounds = lifecycle.log.bounds();
-    // Earlier versions take only `None`, which has the encoding of their empty question.
-    let vote = bounds
-        .vote
-        .filter(|_| lifecycle.host.level() >= WITNESS_LEVEL && lifecycle.takes_part() && lifecycle.is_led());
+    let vote = bounds.vote.filter(|_| lifecycle.takes_part() && lifecycle.is_led());
     let witness =
         vote.map(|vote| Witness { vote: vote.into(), committed: bounds.committed.map(|id| id.index) });
     let call = running.network.call(leader, method::READ_INDEX, Lane::Normal, deadline, witness);
@@ -141,7 +137,6 @@ pub(crate) async fn answer(
     let answer = confirm(lifecycle, running, witness.map(|it| (member, it.vote)), deadline).await;
     if let ReadIndex::At(index) = answer
         && witness.and_then(|it| it.committed) < Some(index)
-        && lifecycle.host.level() >= WITNESS_LEVEL
     {
         // Otherwise the member learns of the commit only with the next entry. An error means that this node has stopped.
         let _ = running.call(running.raft.trigger().heartbeat()).await;
@@ -168,8 +163,7 @@ async fn confirm(
     if let Some(linearizer) = read_by_lease(&lifecycle.host, &lifecycle.log, running).await {
         return ReadIndex::At(linearizer.read_log_id().index());
     }
-    if lifecycle.host.level() >= WITNESS_LEVEL
-        && !plant::READ_BY_LEASE.is_planted()
+    if !plant::READ_BY_LEASE.is_planted()
         && let Some(index) = confirm_by_witnesses(running, context).await
     {
         return ReadIndex::At(index);

@@ -44,12 +44,18 @@ pub(crate) async fn catch_up(
     let mut attempts = Attempts::new(deadline, ROUTE_BACKOFF);
     let index = loop {
         proposals.check_open().map_err(ReadError::Refused)?;
-        if lifecycle.running().is_some_and(|running| {
-            read_alone::is_allowed(&lifecycle.host, &lifecycle.log, running, Shortcut::OnlyMember)
-        }) {
-            return Ok(());
-        }
-        match attempt(lifecycle, proposals, deadline).await {
+        let answer = match lifecycle.running() {
+            Some(_) if !lifecycle.has_serving_level() => {
+                ReadIndex::Refused(NodeRefusal::NotLeader { leader: None })
+            }
+            Some(running)
+                if read_alone::is_allowed(&lifecycle.host, &lifecycle.log, running, Shortcut::OnlyMember) =>
+            {
+                return Ok(());
+            }
+            _ => attempt(lifecycle, proposals, deadline).await,
+        };
+        match answer {
             ReadIndex::At(index) => break index,
             ReadIndex::Refused(refusal @ (NodeRefusal::NotLeader { .. } | NodeRefusal::NotMember)) => {
                 Box::pin(await_leader(lifecycle, &mut attempts, deadline)).await;

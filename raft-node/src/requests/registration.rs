@@ -11,7 +11,6 @@ use crate::command::{Record, Reply, Verdict};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::outcome::{ChangeError, RosterError};
 use crate::state::entry::{EntryContent, Order};
-use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, REGISTRY_SIZE_MAX, Registration};
 use crate::types::{Proposal, StoredMembership};
 
@@ -41,7 +40,7 @@ impl Draft {
 
     /// Returns the members that these registrations describe.
     pub(crate) fn roster(&self) -> Roster {
-        registry::roster(&self.membership, &self.members, &[], true)
+        registry::roster(&self.membership, &self.members, &[])
     }
 }
 
@@ -53,9 +52,6 @@ pub(crate) async fn edit<T>(
     deadline: Instant,
     mut change: impl FnMut(&mut Draft) -> Result<T, RosterError>,
 ) -> Result<T, RosterError> {
-    if lifecycle.host.level() < REGISTRY_LEVEL {
-        return Err(RosterError::Invalid { reason: format!("this needs format level {REGISTRY_LEVEL}") });
-    }
     let unfinished = |why: &dyn ToString| ChangeError::Unfinished { step: why.to_string() };
     loop {
         let (seen, membership, registry) = lifecycle.host.members();
@@ -69,7 +65,7 @@ pub(crate) async fn edit<T>(
             return Err(RosterError::Invalid { reason });
         }
         let order = Order::Register { seen, members: draft.members };
-        let clock_ms = lifecycle.clock_ms(running).unwrap_or_default();
+        let clock_ms = lifecycle.clock_ms(running);
         let entry = EntryContent::encode_order(&order, clock_ms).map_err(|error| unfinished(&error))?;
         let written = running.call(running.raft.client_write(Proposal(entry)));
         // A leader that is deposed after it has appended the entry also fails, so no error is definite.

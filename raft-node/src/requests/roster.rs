@@ -18,7 +18,6 @@ use crate::requests::membership::{self, Work, unless_deposed};
 use crate::requests::proposals::Proposals;
 use crate::requests::registration::{Draft, edit};
 use crate::state::any_machine::AnyHost;
-use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::{self, Registration, address_in};
 
 /// Returns the members as far as this node has applied the log.
@@ -30,19 +29,14 @@ pub(crate) fn roster(lifecycle: &Lifecycle) -> Roster {
             // The node has applied nothing yet.
             membership = (*running.metrics.borrow_watched().membership_config).clone();
         }
-        // The node knows its own profile before the log has it, and at any format level.
+        // The node knows its own profile before the log has it.
         let mut draft = Draft { members, membership };
         if let Some((profile, own)) = own_profile(lifecycle, running).zip(draft.of_node(running.name.id)) {
             own.publish(lifecycle.config.id, profile.into());
         }
         Draft { members, membership } = draft;
     }
-    registry::roster(
-        &membership,
-        &members,
-        &lifecycle.config.members,
-        lifecycle.host.level() >= REGISTRY_LEVEL,
-    )
+    registry::roster(&membership, &members, &lifecycle.config.members)
 }
 
 /// Makes a change on the leader, which may be another node, and returns the id of the member. If there is no leader,

@@ -2,8 +2,7 @@
 //!
 //! While the table is more than half full, new sessions have a shorter lifetime ([`lifetime`]), and the
 //! leader closes them as soon as it has ended. A client knows the lifetime of its session, so its tokens need
-//! not be valid any longer. All of this uses commands that every version supports. Applying them does not
-//! remove a session by itself.
+//! not be valid any longer.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -70,7 +69,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
 /// Returns the size of the table and up to `count` sessions, starting with the one unused for the longest
 /// time.
 pub(crate) fn list(lifecycle: &Lifecycle, count: usize) -> SessionTable {
-    let (host, time_ms, longest) = (&lifecycle.host, log_time_ms(lifecycle), longest(&lifecycle.host));
+    let (host, time_ms, longest) = (&lifecycle.host, lifecycle.estimate_clock_ms(), longest(&lifecycle.host));
     let listed = |session: SessionUse| ListedSession {
         session: session.session,
         unused_ms: time_ms.saturating_sub(session.last_use_ms),
@@ -111,7 +110,7 @@ pub(crate) async fn end_unused(
     // A node that lags behind could consider a session unused although it is in use.
     reads::catch_up(lifecycle, proposals, deadline).await?;
     let unused_ms = u64::try_from(unused.as_millis()).unwrap_or(u64::MAX);
-    let Some(since_ms) = log_time_ms(lifecycle).checked_sub(unused_ms) else {
+    let Some(since_ms) = lifecycle.estimate_clock_ms().checked_sub(unused_ms) else {
         return Ok(SessionsEnded::default());
     };
     let is_unused = |session: &SessionUse| session.last_use_ms <= since_ms;
@@ -147,15 +146,6 @@ fn longest(host: &AnyHost) -> Duration {
 
 fn of_minutes(minutes: u16) -> Duration {
     Duration::from_secs(u64::from(minutes) * 60)
-}
-
-fn log_time_ms(lifecycle: &Lifecycle) -> u64 {
-    let applied_ms = lifecycle.host.applied().time_ms;
-    if lifecycle.host.level() > 0 {
-        lifecycle.estimate_clock_ms()
-    } else {
-        lifecycle.runtime.wall_ms().max(applied_ms)
-    }
 }
 
 /// Log time at earlier times of this node's monotonic clock. If the last use of a session is before the log

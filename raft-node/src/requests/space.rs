@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use rpc_core::endpoint::Lane;
-use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Instant;
 
 use crate::lifecycle::Running;
@@ -19,8 +18,6 @@ pub(crate) enum MemberDisk {
     Free,
     /// It has less than its reserve.
     Full(Shortage),
-    /// The member runs an earlier version, which does not report its space.
-    Unreported,
 }
 
 /// Asks other members for their space until `deadline`. Those that do not answer are missing in the result.
@@ -37,7 +34,6 @@ pub(crate) async fn disks_of(
         let disk = match answer {
             Ok(None) => MemberDisk::Free,
             Ok(Some(shortage)) => MemberDisk::Full(shortage),
-            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => MemberDisk::Unreported,
             Err(_) => return None,
         };
         Some((member.name.id, disk))

@@ -2,8 +2,7 @@
 //! they were sent.
 //!
 //! These are not the streams of `rpc_core`. Each append is a call of its own, with an answer and a deadline,
-//! which an item of a stream does not have. Members of earlier versions send nothing else, so streams would
-//! only come in addition. All that both have in common is a map of what arrives early.
+//! which an item of a stream does not have. All that both have in common is a map of what arrives early.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};

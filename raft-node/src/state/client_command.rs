@@ -16,7 +16,7 @@ pub(crate) enum ClientCommand {
     Resolve { session: u64, sequence: u64, floor: u64 },
     /// As [`Command::Close`].
     Close { session: u64 },
-    /// As [`Order::Submit`]. Only since format level 1.
+    /// As [`Order::Submit`].
     Submit { body: Bytes },
 }
 
@@ -26,9 +26,8 @@ impl ClientCommand {
         if let Self::Write { body, .. } | Self::Submit { body } = self { body.len() } else { 0 }
     }
 
-    /// Encodes the log entry. `time_ms` is the leader's wall clock, `clock_ms` the cluster clock since format
-    /// level 1.
-    pub(crate) fn encode(&self, time_ms: u64, clock_ms: Option<u64>) -> Result<Bytes, CodecError> {
+    /// Encodes the log entry. `time_ms` is the leader's wall clock, `clock_ms` the cluster clock.
+    pub(crate) fn encode(&self, time_ms: u64, clock_ms: u64) -> Result<Bytes, CodecError> {
         let command = match *self {
             Self::Open { nonce } => Command::Open { nonce, time_ms },
             Self::Write { session, sequence, floor, ref body } => {
@@ -40,9 +39,9 @@ impl ClientCommand {
             Self::Close { session } => Command::Close { session, time_ms },
             Self::Submit { ref body } => {
                 let order = Order::Submit { wall_ms: time_ms, body: body.clone() };
-                return EntryContent::encode_order(&order, clock_ms.unwrap_or_default());
+                return EntryContent::encode_order(&order, clock_ms);
             }
         };
-        EntryContent::encode_command(&command, clock_ms)
+        EntryContent::encode_command(&command, Some(clock_ms))
     }
 }

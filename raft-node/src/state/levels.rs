@@ -19,6 +19,10 @@
 /// - Level 11: the history keeps the changes of its newest revision.
 pub(crate) const LEVEL: u8 = 11;
 
+/// Lowest format level at which a node serves, and with which a cluster begins. Below it, a node only replays its log, elects
+/// a leader and raises the level. So nothing but the application of old entries asks for a lower level.
+pub const SERVING_LEVEL: u8 = 10;
+
 /// Format level from which on versions share rows of the database.
 pub(crate) const PACKED_LEVEL: u8 = 3;
 
@@ -30,14 +34,8 @@ pub(crate) const WRITERS_LEVEL: u8 = 6;
 
 /// Format level from which on the last minutes of the history are retained, and a large revision leaves it in steps.
 pub(crate) const RETENTION_LEVEL: u8 = 7;
-/// Format level from which on members have registrations.
-pub(crate) const REGISTRY_LEVEL: u8 = 7;
-/// Lowest format level with which a cluster can begin.
-pub(crate) const FOUNDING_LEVEL: u8 = 7;
 /// Format level from which on one row can remove many versioned rows.
 pub(crate) const BULK_LEVEL: u8 = 7;
-/// Format level from which on the state has the size.
-pub const SIZE_LEVEL: u8 = 7;
 
 /// Format level from which on the id of a session is not the index of its entry.
 pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
@@ -45,15 +43,11 @@ pub(crate) const DRAWN_IDS_LEVEL: u8 = 8;
 pub(crate) const LINEAGE_LEVEL: u8 = 8;
 /// Format level from which on long keys leave the history in smaller steps.
 pub(crate) const KEY_WORK_LEVEL: u8 = 8;
-/// Level from which on every leader takes several forwarded writes in one call.
-pub(crate) const SHARED_ASKS_LEVEL: u8 = 8;
 /// Format level from which on entries may have [`crate::command::HUGE_BODY_SIZE_MAX`] bytes.
 pub(crate) const HUGE_LEVEL: u8 = 8;
 
 /// Format level from which on new sessions take sequences with stamps.
 pub(crate) const STAMPS_LEVEL: u8 = 9;
-/// Level from which on every member can be a witness for reads.
-pub(crate) const WITNESS_LEVEL: u8 = 9;
 
 /// Format level from which on only the leader limits the steps of the cluster clock.
 pub(crate) const LONG_STEPS_LEVEL: u8 = 10;

@@ -176,7 +176,6 @@ pub(crate) fn roster(
     membership: &StoredMembership,
     registrations: &[Registration],
     configured: &[(u64, String)],
-    is_replicated: bool,
 ) -> Roster {
     let listed = |node: u64| {
         let address = &membership.get_node(&node)?.address;
@@ -204,7 +203,7 @@ pub(crate) fn roster(
             members.extend(listed(*node));
         }
     }
-    Roster::new(members, is_replicated)
+    Roster::new(members, true)
 }
 
 /// Returns the `host:port` in a peer URL.

@@ -26,7 +26,7 @@ pub struct History {
 /// Basis on which a restored cluster counts as having all changes of a state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Evidence {
-    /// Its revision alone, as in version 0.1.4. That misses the changes of users, roles and leases.
+    /// Its revision alone. That misses the changes of users, roles and leases.
     Revision,
     /// Its revision and this fingerprint.
     Contents(Contents),

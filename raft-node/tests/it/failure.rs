@@ -122,9 +122,12 @@ fn with_a_damaged_row(verifies: bool) -> (Cluster, u64) {
     let (mut cluster, leader) = Cluster::started(99, 3, configure);
     let mut session = cluster.open(leader, 7);
     cluster.add_row(leader, &mut session, "rare");
-    // Every round is saved, so that the row is not written again when entries are applied again.
-    cluster.add(leader, &mut session, 1);
-    cluster.add(leader, &mut session, 1);
+    // Every round is saved, so that the row is not written again when entries are applied again. A save is durable with
+    // the next entry.
+    for _ in 0..2 {
+        cluster.agree();
+        cluster.add(leader, &mut session, 1);
+    }
     cluster.agree();
     let damaged = cluster.other_than(leader);
     cluster.crash(damaged);

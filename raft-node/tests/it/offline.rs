@@ -166,12 +166,14 @@ fn what_a_lost_cluster_left_on_one_disk_becomes_a_new_one() {
 #[test]
 fn a_recovered_cluster_keeps_the_history_that_was_certainly_committed() {
     let (mut old, leader) = Cluster::three(98);
-    old.until("it has a history", |old| old.nodes[&leader].level() > 0);
     let mut session = old.open(leader, 7);
     old.add(leader, &mut session, 5);
-    // Nodes write down what is committed with the next entry. While there are sessions, there is one every
-    // second that changes nothing.
-    old.pass(Duration::from_secs(5));
+    // Nodes write down what is committed with the next entry. These change no row.
+    for nonce in [8, 9] {
+        old.agree();
+        old.open(leader, nonce);
+    }
+    old.agree();
     let survivor = old.other_than(leader);
     let revision = old.nodes[&survivor].look(|_, applied| applied.revision);
     old.crash_all();

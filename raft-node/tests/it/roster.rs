@@ -17,7 +17,6 @@ fn three_of_four(seed: u64) -> (Cluster, u64) {
         config.joining = config.id == 4;
         config.members.retain(|(id, _)| *id != 4 || config.joining);
     });
-    cluster.level_max = 7;
     for number in 1..=3 {
         start(&mut cluster, number);
     }
@@ -240,19 +239,4 @@ fn updated_peer_urls_are_listed_at_once_and_used_when_they_work() {
     start(&mut cluster, id);
     let moved = until_listed(&cluster, leader, id, |member| member.address == new);
     assert_eq!(moved.peer_urls, [format!("https://{new}")]);
-}
-
-#[test]
-fn below_level_7_numbers_come_from_the_configuration_and_nothing_is_registered() {
-    let mut cluster = Cluster::new(7, 3);
-    cluster.level_max = 6;
-    cluster.start_all();
-    cluster.leader();
-    cluster.restart_empty(3);
-    let new = cluster.replace(1, 3, PATIENCE).unwrap();
-    until_listed(&cluster, 1, new, |member| member.voter);
-    cluster.until("the old node is gone", |cluster| roster(cluster, 1).len() == 3);
-    assert_eq!(cluster.nodes[&1].roster().find("3").unwrap().node, Some(new));
-    let adding = RosterChange::Add { peer_urls: vec![url(4)], learner: true };
-    assert!(matches!(change(&cluster, 1, adding), Err(RosterError::Invalid { .. })));
 }

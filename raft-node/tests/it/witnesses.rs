@@ -1,4 +1,4 @@
-//! Tests of reads that witnesses confirm, from format level 9 on.
+//! Tests of reads that witnesses confirm.
 
 use std::time::Duration;
 
@@ -13,9 +13,8 @@ use crate::support::reads::read;
 const WAY: Duration = Duration::from_millis(2);
 
 /// Returns a cluster whose counter is 1, with its leader.
-fn started(seed: u64, count: u64, level: u8) -> (Cluster, u64, Session) {
+fn started(seed: u64, count: u64) -> (Cluster, u64, Session) {
     let mut cluster = Cluster::new(seed, count);
-    cluster.level_max = level;
     cluster.start_all();
     let leader = cluster.leader();
     let mut session = cluster.open(leader, 7);
@@ -28,7 +27,6 @@ fn started(seed: u64, count: u64, level: u8) -> (Cluster, u64, Session) {
         // A node's first call also takes an introduction.
         timed_read(&cluster, number);
     }
-    assert_eq!(cluster.nodes[&leader].level(), level);
     (cluster, leader, session)
 }
 
@@ -41,19 +39,15 @@ fn timed_read(cluster: &Cluster, number: u64) -> (u64, u128) {
 
 #[test]
 fn a_follower_of_three_voters_reads_in_one_round_trip() {
-    for (count, level, at_follower) in [(3, 9, 1), (3, 8, 2), (5, 9, 2)] {
-        let (cluster, leader, _) = started(1, count, level);
-        assert_eq!(
-            timed_read(&cluster, cluster.other_than(leader)),
-            (1, at_follower),
-            "{count} at level {level}"
-        );
+    for (count, at_follower) in [(3, 1), (5, 2)] {
+        let (cluster, leader, _) = started(1, count);
+        assert_eq!(timed_read(&cluster, cluster.other_than(leader)), (1, at_follower), "{count} voters");
     }
 }
 
 #[test]
 fn a_follower_does_not_wait_for_a_heartbeat_to_learn_of_a_commit() {
-    let (cluster, leader, mut session) = started(2, 3, 9);
+    let (cluster, leader, mut session) = started(2, 3);
     for sum in 2..20 {
         cluster.add(leader, &mut session, 1);
         let (value, round_trips) = timed_read(&cluster, cluster.other_than(leader));
@@ -64,7 +58,7 @@ fn a_follower_does_not_wait_for_a_heartbeat_to_learn_of_a_commit() {
 #[test]
 fn a_leader_turns_away_from_a_silent_witness() {
     for position in 0..2 {
-        let (cluster, leader, _) = started(3, 3, 9);
+        let (cluster, leader, _) = started(3, 3);
         cluster.isolate(cluster.others::<2>(leader)[position]);
         assert!(timed_read(&cluster, leader).1 < 10);
         cluster.pass(Duration::from_millis(100));
@@ -74,7 +68,7 @@ fn a_leader_turns_away_from_a_silent_witness() {
 
 #[test]
 fn two_of_five_voters_confirm_no_read() {
-    let (cluster, leader, mut session) = started(4, 5, 9);
+    let (cluster, leader, mut session) = started(4, 5);
     let [follower, majority @ ..] = cluster.others::<4>(leader);
     let cut = LinkPolicy { cut: true, ..LinkPolicy::default() };
     for (one, other) in majority.iter().flat_map(|other| [(leader, *other), (follower, *other)]) {
@@ -90,7 +84,7 @@ fn two_of_five_voters_confirm_no_read() {
 
 #[test]
 fn a_leader_that_has_slept_through_an_election_finds_no_witness() {
-    let (cluster, leader, mut session) = started(5, 3, 9);
+    let (cluster, leader, mut session) = started(5, 3);
     cluster.world.suspend(leader);
     cluster.isolate(leader);
     assert_eq!(cluster.add(cluster.other_than(leader), &mut session, 1), 2);
@@ -101,7 +95,7 @@ fn a_leader_that_has_slept_through_an_election_finds_no_witness() {
 
 #[test]
 fn reads_see_every_write_across_transfers_and_down_to_one_member() {
-    let (cluster, mut leader, mut session) = started(6, 3, 9);
+    let (cluster, mut leader, mut session) = started(6, 3);
     for _ in 0..6 {
         let sum = cluster.add(leader, &mut session, 1);
         let successor = cluster.other_than(leader);
@@ -118,7 +112,7 @@ fn reads_see_every_write_across_transfers_and_down_to_one_member() {
 
 #[test]
 fn a_single_node_reads_nothing_old_after_a_crash() {
-    let (mut cluster, only, mut session) = started(7, 1, 9);
+    let (mut cluster, only, mut session) = started(7, 1);
     let sum = cluster.add(only, &mut session, 1);
     cluster.restart(only);
     assert_eq!(timed_read(&cluster, only).0, sum);

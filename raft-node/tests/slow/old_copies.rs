@@ -12,7 +12,6 @@ fn a_member_keeps_those_writes_though_neither_log_reaches_back_to_the_other() {
             config.log.entries_max = 10;
             config.log.entries = 2;
         });
-        cluster.level_max = 8;
         cluster.start_all();
         let leader = cluster.leader();
         let mut session = cluster.open(leader, 7);

@@ -26,7 +26,7 @@ use rpc_core::sim::{World, sweep};
 use crate::support::counter::{Counter, add, number};
 
 /// Highest format level of this version.
-pub(crate) const LEVEL: u8 = 3;
+pub(crate) const LEVEL: u8 = 11;
 /// Time limit for any condition that a test waits for, in virtual time.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -284,9 +284,6 @@ pub const HUGE_BODY_SIZE_MAX: usize = BODY_SIZE_MAX + (8 << 20);
 /// As [`COMMAND_SIZE_MAX`], for such a body.
 #[doc(hidden)]
 pub const HUGE_COMMAND_SIZE_MAX: usize = COMMAND_SIZE_MAX + (8 << 20);
-/// Maximum size of the body of a write in bytes before format level 4: 1 MiB of user data plus 64 KiB.
-#[doc(hidden)]
-pub const SMALL_BODY_SIZE_MAX: usize = BODY_SIZE_MAX - 1024 * 1024;
 /// Maximum size of an encoded reply in bytes.
 pub const REPLY_SIZE_MAX: usize = DETAIL_SIZE_MAX + 128;
 /// Maximum number of sessions in the table. When it is reached, new sessions are refused. Applying an entry

@@ -167,7 +167,7 @@ pub struct SnapshotProgress {
     pub size: Option<u64>,
     /// Number of bytes that the member has received.
     pub received: u64,
-    /// Number of bytes that the member has installed. Always 0 for members of earlier versions.
+    /// Number of bytes that the member has installed.
     pub installed: u64,
 }
 

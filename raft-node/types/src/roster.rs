@@ -10,8 +10,7 @@ use crate::ChangeError;
 pub struct Roster {
     /// Members in the order of their ids.
     pub members: Vec<RosterMember>,
-    /// The cluster stores its roster in its log, as it does from format level 7 on. Otherwise the roster is derived
-    /// from the nodes and the configuration, and a [`RosterChange`] is refused.
+    /// The roster is the one in the cluster's log. Otherwise it is derived from a status, and lacks names and URLs.
     pub is_replicated: bool,
 }
 

@@ -1,9 +1,9 @@
 //! Claims that a node may make to clients: that its state is the cluster's, that it leads, and that it can serve.
 
 use kv_client_protocol::api::KvError;
-use raft_node::Node;
 use raft_node::startup::{Decision, Obstacle, Wait};
 use raft_node::status::{Phase, Role, Status};
+use raft_node::{Node, SERVING_LEVEL};
 use rpc_core::runtime::Instant;
 
 use crate::machine::KvMachine;
@@ -19,10 +19,22 @@ pub(crate) fn check_data(node: &Node<KvMachine>) -> Result<(), KvError> {
         phase if node.condition().is_stop_unrecorded => KvError::NotMember { phase: phase.to_string() },
         Phase::Draining | Phase::Stopped(_) => KvError::Draining,
         Phase::Running if !matches!(node.decision(), Decision::Wait(_)) => {
-            KvError::NotMember { phase: "it has not received the cluster's data yet".to_owned() }
+            KvError::NotMember { phase: missing_data(node) }
         }
         phase => KvError::NotMember { phase: phase_text(node, &phase) },
     })
+}
+
+/// Returns what a running node without [`Node::has_data`] waits for.
+fn missing_data(node: &Node<KvMachine>) -> String {
+    if !node.has_old_format() {
+        return "it has not received the cluster's data yet".to_owned();
+    }
+    let level = node.level();
+    format!(
+        "its data has format level {level}, and it serves once the cluster has switched to level {SERVING_LEVEL}. That needs \
+         a majority of the members, and none that runs an older version; the node's log names such a member"
+    )
 }
 
 /// As [`check_data`], but waits until `deadline` while the data may be on its way.
@@ -36,7 +48,15 @@ pub(crate) async fn wait_for_data(node: &Node<KvMachine>, deadline: Instant) -> 
 /// Returns whether this node has applied the format level from which it serves. Below it, the node only replays its log and
 /// raises the level, so work that does not pass the admission of a request must wait for this.
 pub(crate) fn has_serving_level(node: &Node<KvMachine>) -> bool {
-    node.level() >= 10
+    node.level() >= SERVING_LEVEL
+}
+
+/// Checks that the node can pass requests on to the leader. Waits until `deadline` for a cluster that is about to begin, or to
+/// raise its format level.
+pub(crate) async fn wait_for_level(node: &Node<KvMachine>, deadline: Instant) -> Result<(), KvError> {
+    // After a timeout, the check names the reason.
+    let _ = node.wait_for(|status| has_serving_level(node) || has_failed(status), deadline).await;
+    if has_serving_level(node) { Ok(()) } else { check_data(node) }
 }
 
 /// Returns the status for clients and operators. Raft lets a leader that is cut off keep its role until it hears of a
@@ -51,11 +71,12 @@ pub(crate) fn reported_status(node: &Node<KvMachine>) -> Status {
     status
 }
 
-/// Returns whether the node with this status can serve: it has a leader, keeps up with that leader's log, and has no
-/// damage that waits for a repair.
+/// Returns whether the node with this status can serve: it has a leader and the format level, keeps up with that leader's log,
+/// and has no damage that waits for a repair.
 pub(crate) fn is_ready(node: &Node<KvMachine>, status: &Status) -> bool {
     let condition = node.condition();
     status.is_ready()
+        && has_serving_level(node)
         && status.last_log_index.unwrap_or_default() >= condition.due_index
         && condition.damaged_count == 0
 }

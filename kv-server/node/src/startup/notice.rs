@@ -53,9 +53,8 @@ pub(super) fn with_extents(server: &Server, decision: &Decision, notice: Notice)
 
 fn describe(Extent { key_count, revision, written_ms, unapplied_count }: Extent) -> String {
     let mut text = match key_count {
-        Some(1) => format!("1 key at revision {revision}"),
-        Some(count) => format!("{count} keys at revision {revision}"),
-        None => format!("revision {revision}"),
+        1 => format!("1 key at revision {revision}"),
+        count => format!("{count} keys at revision {revision}"),
     };
     if let Some(written_ms) = written_ms {
         text += &format!(", last written at {}", calendar::rfc3339(written_ms));

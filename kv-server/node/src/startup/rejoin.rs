@@ -119,15 +119,12 @@ impl Rejoiner<'_> {
         // learner that an interrupted addition leaves, which nobody promotes. So a node that adds itself asks again.
         let is_settled = |member: &RosterMember| is_own(member) && (member.learner || !may_add);
         let mut voters = leader.members.iter().filter(|member| member.voter);
-        if roster.is_replicated && roster.members.iter().any(is_settled)
-            || voters.clone().any(|it| it.id == own.id)
-        {
+        if roster.members.iter().any(is_settled) || voters.clone().any(|it| it.id == own.id) {
             return Ok(Progress::Done);
         }
 
         let registered = roster.members.iter().find(|member| member.successor == Some(own.id));
-        let old =
-            voters.find(|it| it.address == config.address() || !roster.is_replicated && it.id == config.id);
+        let old = voters.find(|it| it.address == config.address());
         match registered.and_then(|member| member.node).or_else(|| old.map(|member| member.id)) {
             None if !may_add => Ok(Progress::Done),
             old => self.ask(cluster, old).await,

@@ -113,8 +113,7 @@ pub(crate) struct RunArgs {
     pub(crate) join: Option<String>,
     /// While this node leads, answer linearizable reads without asking a majority each time
     ///
-    /// This trusts clocks: first read docs/reference/guarantees.md. Each node has its own setting. Turn it on only
-    /// when all members run a version that has it.
+    /// This trusts clocks: first read docs/reference/guarantees.md. Each node has its own setting.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) lease_reads: Option<String>,
     /// Round trip for which heartbeats and election timeouts are sized, up to 400ms [default: 150ms]
@@ -249,7 +248,7 @@ pub(crate) struct RunArgs {
     /// Read all data again this often, to find and repair damage [default: 24h]
     #[arg(long, value_name = "TIME")]
     pub(crate) scrub_interval: Option<String>,
-    /// Hold the cluster at this format level, so that an upgrade can be rolled back
+    /// Hold the cluster at this format level, 10 or higher, so that an upgrade can be rolled back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) format_level_max: Option<String>,
     /// File to which this node adds changes of keys, rights and members, snapshots and denied requests, as JSON lines

@@ -28,8 +28,8 @@ pub struct Comparison {
 /// Amount of a node's data. It is only for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
-    /// `None` if the node runs an earlier version.
-    pub key_count: Option<u64>,
+    /// Number of versioned rows.
+    pub key_count: u64,
     /// Revision of the applied state.
     pub revision: u64,
     /// Wall clock of that revision in milliseconds since the Unix epoch, if it is known.

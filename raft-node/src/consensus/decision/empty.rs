@@ -64,8 +64,7 @@ fn join(facts: &Facts<'_>, peer: &Report, before: Option<&Home>) -> Join {
     let by_id = peer.knows_you.filter(|known| !is_rejoin && is_silent(known));
     let known = claimed.or(by_id);
     let lost = known.filter(|known| known.incarnation != facts.own.name.incarnation);
-    let member_info =
-        peer.info.membership.iter().find(|member_info| Some(member_info.name) == lost && !peer.is_terse);
+    let member_info = peer.info.membership.iter().find(|member_info| Some(member_info.name) == lost);
     // A blank cluster may be the one that is being founded with this node.
     let awaits_adding = known.is_none() && peer.expects(facts.own.place()) && !peer.is_blank();
     let has_given_up_data = facts.settings.has_set_aside
@@ -127,7 +126,7 @@ enum Consent {
 
 /// Returns the incarnation of `other`, if it can be the founder with this number.
 fn check_founder(own: &Report, number: u64, other: &Report, consent: Consent) -> Result<u128, Obstacle> {
-    if other.lacks_token(own.info.token.as_ref()) || !other.is_terse && other.info.token != own.info.token {
+    if other.lacks_token(own.info.token.as_ref()) || other.info.token != own.info.token {
         return Err(Obstacle::Token);
     }
     if let Some(cluster) = other.cluster {

@@ -165,7 +165,7 @@ impl Facts<'_> {
 
     /// Returns whether the cluster of `peer` has a leader that a quorum follows.
     pub(super) fn serves(&self, peer: &Report) -> bool {
-        self.peers_of(peer.cluster).any(|peer| peer.info.serves) || peer.is_terse && self.has_quorum(peer)
+        self.peers_of(peer.cluster).any(|peer| peer.info.serves)
     }
 
     /// Returns whether a majority of the voters of `peer` runs.

@@ -93,23 +93,14 @@ fn has_overtaken(new: &Report, old: &Report) -> bool {
     let is_descendant = new.source().is_some_and(|source| source.cluster == old.cluster);
     // A member that does not serve may only lag behind its cluster.
     let is_certain = new.info.has_writes || old.info.serves;
-    is_descendant && is_certain && old.member_at(new.place()).is_some() && is_agreed_newer(new, old)
+    is_descendant && is_certain && old.member_at(new.place()).is_some() && new.compare(old) == Relation::Newer
 }
 
 /// Returns whether `new` may have overtaken `old`, whose report was made before it knew of `new`. Its next one settles that.
 fn awaits_contents(new: &Report, old: &Report) -> bool {
-    let is_asked_for = new.compares_contents() && old.compares_contents();
     let is_descendant =
         new.source().is_some_and(|it| it.cluster == old.cluster && it.revision >= old.info.revision);
-    is_asked_for
-        && is_descendant
-        && old.info.contents.is_none()
-        && new.compare_revisions(old) == Relation::Newer
-}
-
-/// Returns whether both nodes take the state of `node` for the newer one. If only one of them decided by that, both might serve on.
-fn is_agreed_newer(node: &Report, rival: &Report) -> bool {
-    node.info.compares_histories && rival.info.compares_histories && node.compare(rival) == Relation::Newer
+    is_descendant && old.info.contents.is_none() && new.compare_revisions(old) == Relation::Newer
 }
 
 /// Returns whether the node may start Raft. While no other member answers, there is no quorum to keep waiting.
@@ -323,9 +314,9 @@ struct Strength {
     /// The rival's node has the address of one of its members, so that node came later.
     has_claim: bool,
     is_newer: bool,
-    /// It has several voters, and the rival was restored from it. That counts only if both compare contents.
+    /// It has several voters, and the rival was restored from it.
     is_source_quorum: bool,
-    // The rest breaks the tie between states that are the same or have diverged, and decides beside an earlier release.
+    // The rest breaks the tie between states that are the same or have diverged.
     has_writes: bool,
     is_restored: bool,
     voter_count: usize,
@@ -337,11 +328,8 @@ fn strength(node: &Report, rival: &Report, has_claim: bool) -> Strength {
     Strength {
         is_grown_successor: succeeds(node, rival) && voter_count > 1,
         has_claim,
-        is_newer: is_agreed_newer(node, rival),
-        is_source_quorum: succeeds(rival, node)
-            && voter_count > 1
-            && node.compares_contents()
-            && rival.compares_contents(),
+        is_newer: node.compare(rival) == Relation::Newer,
+        is_source_quorum: succeeds(rival, node) && voter_count > 1,
         has_writes: node.info.has_writes,
         is_restored: node.source().is_some(),
         voter_count,

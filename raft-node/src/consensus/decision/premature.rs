@@ -21,10 +21,7 @@ pub(super) fn is_premature(node: &Report, restored: &Report) -> bool {
         // A restore may be a mistake, so it stops no cluster that has writes.
         let is_expected = restored.source().is_some() && restored.expects(node.place());
         // Empty members bootstrap a cluster with the restored one if its volume is missing before they are added.
-        // Version 0.1.3 keeps such a cluster.
-        let do_both_compare = node.info.compares_histories && restored.info.compares_histories;
-        let has_displaced = restored.info.is_growing && do_both_compare;
-        return is_expected && node.is_blank() && (node.is_sole_voter() || has_displaced);
+        return is_expected && node.is_blank() && (node.is_sole_voter() || restored.info.is_growing);
     };
 
     // One forgotten folder of etcd must not stop several members that have writes.

@@ -1,9 +1,8 @@
-//! The last word of each node, in one form for all versions.
+//! The last word of each node.
 
 use rpc_core::runtime::Instant;
 
 use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
-use crate::consensus::old_copy::Voter;
 use crate::storage::ancestry::{Predecessor, Source};
 use crate::storage::history::{Evidence, History, Relation};
 use crate::storage::identity::NodeName;
@@ -31,8 +30,6 @@ pub(crate) struct Report {
     /// Ids in its settings.
     pub(crate) numbers: Vec<u64>,
     pub(crate) info: NodeInfo,
-    /// The node runs an earlier version, so `info` has its voters at most.
-    pub(crate) is_terse: bool,
     /// Member that the node takes the receiver for, by its id or its address.
     pub(crate) knows_you: Option<NodeName>,
     /// Member as which the node has called the receiver.
@@ -45,28 +42,14 @@ pub(crate) struct Report {
 
 impl Report {
     pub(crate) fn new(introduction: Introduction, heard: Instant) -> Self {
-        let Introduction { configured, name, cluster, knows_you, listed, address, voters, info, .. } =
-            introduction;
-        let member_info = |Voter(id, incarnation, address)| MemberInfo {
-            name: NodeName { id, incarnation },
-            address,
-            member: id,
-            votes: true,
-            label: None,
-        };
-        let terse = || NodeInfo {
-            membership: voters.unwrap_or_default().members.into_iter().map(member_info).collect(),
-            has_writes: true,
-            ..NodeInfo::default()
-        };
+        let Introduction { configured, name, cluster, knows_you, listed, address, info, .. } = introduction;
         Self {
             number: configured,
             name,
             cluster,
             address,
             numbers: listed,
-            is_terse: info.is_none(),
-            info: info.map_or_else(terse, |info| *info),
+            info: *info,
             knows_you,
             calls_you: None,
             answered_at: Vec::new(),
@@ -77,23 +60,13 @@ impl Report {
 
     /// Returns how the node's state relates to that of `other`.
     pub(super) fn compare(&self, other: &Self) -> Relation {
-        // Both nodes must reach the same result, so the earlier version sets the rule.
-        if self.compares_contents() && other.compares_contents() {
-            self.history().compare(&other.history())
-        } else {
-            self.compare_revisions(other)
-        }
+        self.history().compare(&other.history())
     }
 
     /// As [`Report::compare`], blind to changes that take no revision.
     pub(super) fn compare_revisions(&self, other: &Self) -> Relation {
         let history = |node: &Self| History { evidence: Evidence::Revision, ..node.history() };
         history(self).compare(&history(other))
-    }
-
-    /// Returns whether all members of the node's cluster compare contents.
-    pub(super) fn compares_contents(&self) -> bool {
-        self.info.compares_contents && !self.info.has_earlier_mate
     }
 
     /// Returns a node whose state is older than that of none of the others.
@@ -111,10 +84,10 @@ impl Report {
             cluster: self.cluster,
             ancestry: info.ancestry.clone(),
             has_writes: info.has_writes,
-            log_end: (!self.is_terse && !info.is_apart).then(|| log_end.into()),
+            log_end: (!info.is_apart).then(|| log_end.into()),
             revision: info.revision,
             // A cluster that serves applies its entries in a moment, and often has a tick in flight.
-            has_unapplied: self.is_terse || log_end > info.applied && !info.serves,
+            has_unapplied: log_end > info.applied && !info.serves,
             evidence: info.contents.map_or(Evidence::Missing, Evidence::Contents),
         }
     }
@@ -214,12 +187,9 @@ impl Reports {
             report.answered_at = known.answered_at;
             report.calls_you = known.calls_you;
             report.info.is_apart |= known.info.is_apart;
-            // Only answers have these parts.
+            // Only answers have this part.
             if matches!(via, Via::Greeting) {
                 report.knows_you = known.knows_you;
-                if report.is_terse {
-                    report.info.membership = known.info.membership;
-                }
             }
         }
 

@@ -13,13 +13,17 @@ use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
 use crate::consensus::introduction::{MemberInfo, NodeInfo};
 use crate::consensus::old_copy::LogPosition;
-use crate::storage::ancestry::{Ancestry, Predecessor, Source};
+use crate::state::contents::Contents;
+use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};
 use crate::storage::history::Relation;
 use crate::storage::identity::{NodeName, Restore};
 
 const ALL: &[u64] = &[1, 2, 3];
 const OLD: u128 = 7;
 const NEW: u128 = 8;
+
+/// Fingerprint of all states, so that only their revisions tell them apart.
+const CONTENTS: Contents = Contents { digest: 0, last_write: None };
 
 fn address(number: u64) -> String {
     format!("n{number}")
@@ -33,8 +37,7 @@ fn empty(number: u64, list: &[u64]) -> Report {
         cluster: None,
         address: Some(address(number)),
         numbers: list.to_vec(),
-        info: NodeInfo { process: number, listed, compares_histories: true, ..NodeInfo::default() },
-        is_terse: false,
+        info: NodeInfo { process: number, listed, ..NodeInfo::default() },
         knows_you: None,
         calls_you: None,
         answered_at: vec![address(number)],
@@ -57,13 +60,15 @@ impl Report {
         self.name = name(self.number);
         self.cluster = Some(cluster);
         self.info.membership = voters.iter().map(member_info).collect();
+        self.info.contents = Some(CONTENTS);
         self.info.ancestry = Some(Ancestry::founded(self.info.token.clone()));
         self.with(|info| (info.serves, info.has_writes) = (true, true))
     }
 
     fn restored_at(self, revision: u64) -> Self {
         let source = Some(Source { cluster: Some(OLD), revision, digest: 0 });
-        self.with(|info| info.ancestry = Some(Ancestry { source, ..Ancestry::founded(None) }))
+        let inherited = Some(Inherited { contents: CONTENTS, uncommitted_count: 0 });
+        self.with(|info| info.ancestry = Some(Ancestry { source, inherited, ..Ancestry::founded(None) }))
     }
 
     fn in_etcd(self, change: impl FnOnce(&mut Predecessor)) -> Self {
@@ -301,15 +306,12 @@ fn of_two_serving_clusters_that_list_each_other_exactly_one_ends() {
 }
 
 #[test]
-fn the_newer_restore_outlasts_a_larger_one_unless_that_decides_as_an_earlier_release() {
+fn the_newer_restore_outlasts_a_larger_one() {
     let unwritten = |node: Report, revision| node.restored_at(revision).with(|info| info.has_writes = false);
     let newer = unwritten(empty(1, ALL).of(NEW, &[1]), 20);
     let larger = unwritten(empty(2, ALL).of(NEW + 1, &[2, 3]), 10);
     assert_eq!(decision(&newer, std::slice::from_ref(&larger)), Decision::Resume);
     assert!(leaves_with_writes(decision(&larger, std::slice::from_ref(&newer))));
-
-    let released = larger.with(|info| info.compares_histories = false);
-    assert!(leaves_with_writes(decision(&newer, &[released])), "its data is kept");
 }
 
 #[test]

@@ -10,7 +10,6 @@ use super::{Work, refused, settle};
 use crate::network::Target;
 use crate::outcome::{ChangeError, RosterError};
 use crate::requests::registration::{Draft, edit};
-use crate::state::levels::REGISTRY_LEVEL;
 use crate::state::registry::Registration;
 
 impl Work {
@@ -178,9 +177,6 @@ impl Work {
         deadline: Instant,
         mut change: impl FnMut(&mut Draft) -> Result<(), ChangeError>,
     ) -> Result<(), ChangeError> {
-        if self.lifecycle.host.level() < REGISTRY_LEVEL {
-            return Ok(());
-        }
         match edit(&self.lifecycle, &self.running, deadline, |draft| Ok(change(draft)?)).await {
             Ok(()) => Ok(()),
             Err(RosterError::Change(error)) => Err(error),

@@ -22,7 +22,6 @@ use crate::outcome::NodeRefusal;
 use crate::requests::batcher::Batcher;
 use crate::requests::propose_error::ProposeError;
 use crate::state::client_command::ClientCommand;
-use crate::state::levels::SHARED_ASKS_LEVEL;
 
 /// Time that a write must have left to share a call, which ends at the earliest deadline of its writes.
 const SHARED_TIME_MIN: Duration = Duration::from_millis(500);
@@ -55,15 +54,13 @@ pub(super) fn batcher(runtime: &Runtime, running: Weak<OnceLock<Running>>) -> Ba
 /// Sends a command to `leader` once, and waits for the answer. If this node learns of another leader first, the outcome is unknown.
 pub(super) async fn forward(
     batcher: &Batcher<Forward>,
-    level: u8,
     running: &Running,
     leader: Target,
     command: &ClientCommand,
     deadline: Instant,
 ) -> Answer {
     // A traced write needs a call of its own, which carries its trace.
-    let may_share = level >= SHARED_ASKS_LEVEL
-        && matches!(command, ClientCommand::Write { .. })
+    let may_share = matches!(command, ClientCommand::Write { .. })
         && command.size() < LARGE_SIZE_MIN
         && deadline - running.network.runtime.now() >= SHARED_TIME_MIN
         && scope::trace().is_none();

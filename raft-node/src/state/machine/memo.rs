@@ -12,10 +12,6 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub struct Memo(Mutex<Values>);
 
-// Released versions had these from the locks of `std`.
-impl std::panic::UnwindSafe for Memo {}
-impl std::panic::RefUnwindSafe for Memo {}
-
 type Values = BTreeMap<Box<[u8]>, Arc<dyn Any + Send + Sync>>;
 
 impl Memo {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kv_client_protocol::api::{AuthChange, AuthError, Caller, Credentials, KvError, Login};
@@ -25,6 +26,9 @@ use super::requests::Answer;
 use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service, answer_by};
+
+/// Time for which a write waits at a node that lacks the format level. Its client then asks another one.
+const LEVEL_TIME_MAX: Duration = Duration::from_secs(1);
 
 impl AdmissionState {
     /// Counts a write that has ended with `error`, unless its client is to blame.
@@ -176,6 +180,10 @@ impl Service {
         // The rights of any other client are a part of the data.
         if login.caller != Caller::Root || operation.shows_data() {
             running.require_data(&self.runtime, deadline).await?;
+        } else if operation.is_client_work() && !readiness::has_serving_level(&running.node) {
+            let deadline = deadline.min(self.runtime.now() + LEVEL_TIME_MAX);
+            // Boxed because it is large, and few requests need it.
+            Box::pin(readiness::wait_for_level(&running.node, deadline)).await?;
         }
 
         let access = Access::new(login, is_direct, operation, &running.node);

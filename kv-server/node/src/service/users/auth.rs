@@ -20,7 +20,7 @@ use super::{Logins, UsersState, passwords};
 use crate::machine::auth::{self, AuthCommand, Settings, User};
 use crate::machine::follow;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::replica::{proposal, readiness, refusal};
+use crate::replica::{proposal, refusal};
 use crate::service::Running;
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
@@ -72,7 +72,6 @@ impl Logins<'_> {
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
             && !is_alone
-            && readiness::has_serving_level(&running.node)
             && running.node.look(|rows, _| follow::standby(rows).is_none())
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use kv_client_protocol::api::{Caller, KeyRange, KvError, Login, Standby};
+use kv_client_protocol::api::{Caller, KeyRange, Login, Standby};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update, Watch};
 use raft_node::host::{Compacted, Pin};
@@ -91,10 +91,6 @@ impl Subscriber {
     pub(crate) fn add(&mut self, id: i64, watch: &Watch) -> Result<u64, Error> {
         let node = &self.hub.node;
         readiness::check_data(node)?;
-        // The watches of a stream do not pass the admission.
-        if !readiness::has_serving_level(node) {
-            return Err(KvError::NotLeader { leader: None }.into());
-        }
         self.check_fence()?;
         self.check_rights(&watch.keys)?;
         let is_excluded = plant::START_EXCLUDED.is_planted();

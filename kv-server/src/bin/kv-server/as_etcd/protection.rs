@@ -1,8 +1,8 @@
 //! Protection of the traffic between members, from etcd's flags for peer TLS and from the key file.
 //!
 //! As in etcd, the scheme of the peer URL decides whether a member takes plain traffic, so that TLS can be turned on
-//! member by member. One case differs: with a key file and any flag for peer TLS, released versions take none, whatever
-//! the scheme is. That still holds, unless the folder has run with plain traffic before.
+//! member by member. One case differs: with a key file and any flag for peer TLS, a member takes none, whatever
+//! the scheme is, unless the folder has run with plain traffic before.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ impl Protection {
         let mut warnings = Vec::new();
         let certificates = match certificates(given) {
             Ok(found) => found,
-            // With a key, released versions start without reading them.
+            // The key protects the traffic without them.
             Err(problem) if has_key => {
                 warnings.push(format!("only members with the key file get in, because {problem}"));
                 None

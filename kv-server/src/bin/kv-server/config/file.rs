@@ -49,8 +49,8 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Vec<Setting>> {
         None => false,
     };
     if is_relative_to_file && !table.contains_key(EVIDENCE_DIR) {
-        // Such a file has a directory of its own. This is a default, and no line of `init`, so that it also protects the
-        // clusters of earlier versions, and those versions can still read the file.
+        // Such a file has a directory of its own. This is a default, and no line of `init`, so that it protects existing
+        // clusters too.
         table.insert(Spanned::new(0..0, EVIDENCE_DIR.to_owned()), Spanned::new(0..0, "evidence".into()));
     }
     let entries = table.into_iter().map(|(key, value)| {

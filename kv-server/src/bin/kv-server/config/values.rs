@@ -11,6 +11,7 @@ use kv_client::api::CLUSTER_SIZE_MAX;
 use kv_client::period;
 use kv_server::machine::KvMachine;
 use kv_server::size::Pattern;
+use raft_node::SERVING_LEVEL;
 use raft_node::config::CONFIGURED_ID_MAX;
 use raft_node::machine::StateMachine;
 use rpc_core::driver::key_file;
@@ -123,11 +124,19 @@ pub(super) fn round_trip(text: &str) -> anyhow::Result<Duration> {
     }
 }
 
-/// Parses a format level that this program supports.
+/// Parses a format level at which this program serves.
 pub(super) fn format_level(text: &str) -> anyhow::Result<u8> {
     let highest = KvMachine.level_max();
-    let level = text.trim().parse().ok().filter(|level| *level <= highest);
-    level.ok_or_else(|| anyhow!("must be a format level from 0 to {highest}, as `kv-client status` shows it"))
+    match text.trim().parse() {
+        Ok(..SERVING_LEVEL) => Err(anyhow!(
+            "is below {SERVING_LEVEL}, the lowest format level at which this version serves: remove the setting, which \
+             ends the way back to older versions. To upgrade node by node, remove it under the old version first"
+        )),
+        Ok(level) if level <= highest => Ok(level),
+        _ => Err(anyhow!(
+            "must be a format level from {SERVING_LEVEL} to {highest}, as `kv-client status` shows it"
+        )),
+    }
 }
 
 /// Returns a text without surrounding spaces.
@@ -282,6 +291,13 @@ pub(super) fn keep(text: &str) -> anyhow::Result<Keep> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_level_at_which_no_node_serves_cannot_be_held() {
+        assert_eq!(format_level(" 10").unwrap(), 10);
+        assert!(format_level("9").unwrap_err().to_string().contains("remove the setting"));
+        assert!(format_level("200").unwrap_err().to_string().contains("from 10 to"));
+    }
 
     #[test]
     fn the_retention_counts_hours_days_and_weeks() {

@@ -6,8 +6,6 @@ use itertools::Itertools;
 use raft_types::Tip;
 
 use super::*;
-use crate::state::contents::Contents;
-use crate::storage::ancestry::Inherited;
 use crate::storage::identity::Home;
 
 /// Change that a client has made.
@@ -21,13 +19,6 @@ enum Change {
     Lease,
     /// Write to the cluster with this id, which has begun later.
     Own(u128),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Version {
-    Current,
-    /// 0.1.4, which compares revisions.
-    Earlier,
 }
 
 /// State of one cluster, which all its nodes share.
@@ -97,12 +88,12 @@ fn newcomers(id: u128) -> Vec<Cluster> {
 }
 
 impl Cluster {
-    /// Returns its nodes on the machines `numbers`, with these versions.
-    fn nodes(&self, numbers: &[u64], versions: &[Version]) -> Vec<Node> {
+    /// Returns its nodes on the machines `numbers`.
+    fn nodes(&self, numbers: &[u64]) -> Vec<Node> {
         let absent = (0..self.absent_count).map(|position| self.id as u64 * 10 + position);
         let voters: Vec<u64> =
             if self.id == OLD { ALL.to_vec() } else { numbers.iter().copied().chain(absent).collect() };
-        let node = |(number, version): (&u64, &Version)| {
+        let node = |number: &u64| {
             let mut report = empty(*number, ALL).of(self.id, &voters);
             let mut began_with: &[Change] = &[];
             if let Some((changes, uncommitted_count)) = &self.source {
@@ -117,33 +108,26 @@ impl Cluster {
             info.serves = self.serves;
             info.has_writes = self.changes != began_with;
             info.revision = revision_of(&self.changes);
-            if *version == Version::Current {
-                info.compares_contents = true;
-                info.has_earlier_mate = versions.contains(&Version::Earlier);
-                info.contents = Some(contents_of(&self.changes));
-            }
+            info.contents = Some(contents_of(&self.changes));
             Node { report, changes: self.changes.iter().copied().collect() }
         };
-        numbers.iter().zip(versions).map(node).collect()
+        numbers.iter().map(node).collect()
     }
 }
 
 /// Returns all ways in which two or three machines can have nodes of different clusters.
 fn meetings() -> Vec<Vec<Node>> {
-    use Version::{Current, Earlier};
     let mut all = Vec::new();
     let firsts = [originals(), newcomers(NEW + 1)].concat();
     for (first, second) in firsts.iter().cartesian_product(&newcomers(NEW)) {
-        for (one, other) in [Current, Earlier].into_iter().cartesian_product([Current, Earlier]) {
-            let last = second.nodes(&[3], &[other]);
-            all.push([first.nodes(&[1], &[one]), last.clone()].concat());
-            all.push([first.nodes(&[1, 2], &[one, Current]), last].concat());
-        }
+        let last = second.nodes(&[3]);
+        all.push([first.nodes(&[1]), last.clone()].concat());
+        all.push([first.nodes(&[1, 2]), last].concat());
     }
     for (first, (second, third)) in
         originals().iter().cartesian_product(newcomers(NEW + 1).iter().cartesian_product(&newcomers(NEW)))
     {
-        let nodes = [(first, 1), (second, 2), (third, 3)].map(|(it, number)| it.nodes(&[number], &[Current]));
+        let nodes = [(first, 1), (second, 2), (third, 3)].map(|(it, number)| it.nodes(&[number]));
         all.push(nodes.concat());
     }
     all
@@ -160,8 +144,8 @@ fn describe(nodes: &[Node], decisions: &[Decision]) -> String {
         let Report { number, cluster, info, .. } = &node.report;
         let voter_count = node.report.voters().count();
         format!(
-            "n{number} of {cluster:?}: {:?}, {voter_count} voters, serves: {}, current: {} -> {decision:?}",
-            node.changes, info.serves, info.compares_contents
+            "n{number} of {cluster:?}: {:?}, {voter_count} voters, serves: {} -> {decision:?}",
+            node.changes, info.serves
         )
     };
     nodes.iter().zip(decisions).map(line).join("\n")
@@ -199,12 +183,11 @@ fn in_every_meeting_one_cluster_goes_on_and_the_others_have_a_way_out() {
 }
 
 fn check_loser(node: &Node, decided: &Decision, survivor: &Node, case: &dyn Fn() -> String) {
-    let both_compare = node.report.compares_contents() && survivor.report.compares_contents();
     let has_more = !node.changes.is_subset(&survivor.changes);
 
     // Members that have joined a restore show that an operator means it.
     let is_quorum = node.report.cluster == Some(OLD) && node.report.info.serves;
-    if is_quorum && both_compare && survivor.report.is_sole_voter() {
+    if is_quorum && survivor.report.is_sole_voter() {
         assert!(!has_more, "a quorum yields to a node that lacks its changes:\n{}", case());
     }
     if let Decision::Leave(departure) = decided {
@@ -226,7 +209,7 @@ fn check_loser(node: &Node, decided: &Decision, survivor: &Node, case: &dyn Fn()
 
 #[test]
 fn in_no_meeting_an_older_state_serves_beside_a_newer_one_that_serves() {
-    for nodes in meetings().iter().filter(|nodes| nodes.iter().all(|it| it.report.compares_contents())) {
+    for nodes in &meetings() {
         let decisions = decisions(nodes);
         for node in serving(nodes, &decisions) {
             // A restore that further members have joined is an order to go back.
@@ -252,7 +235,7 @@ fn trial_beside_quorum(later: Change) -> Vec<Node> {
     let source = Some((vec![Change::Key(5)], 0));
     let changes = vec![Change::Key(5), Change::Own(NEW)];
     let trial = Cluster { id: NEW, source, changes, absent_count: 0, serves: true };
-    [quorum.nodes(&[1, 2], &[Version::Current; 2]), trial.nodes(&[3], &[Version::Current])].concat()
+    [quorum.nodes(&[1, 2]), trial.nodes(&[3])].concat()
 }
 
 #[test]
