@@ -22,6 +22,7 @@ mod load;
 mod members;
 #[cfg(feature = "http")]
 mod metrics;
+mod old_levels;
 mod operations;
 mod port;
 mod readiness;

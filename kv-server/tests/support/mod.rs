@@ -19,10 +19,11 @@ pub(crate) mod load;
 #[cfg(feature = "http")]
 pub(crate) mod metrics;
 pub(crate) mod operations;
-mod poll;
+pub(crate) mod poll;
 pub(crate) mod port;
 pub(crate) mod process;
 pub(crate) mod readiness;
+pub(crate) mod releases;
 pub(crate) mod simulation;
 pub(crate) mod size;
 pub(crate) mod space;

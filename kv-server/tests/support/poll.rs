@@ -5,7 +5,7 @@ use std::time::Duration;
 use rpc_core::runtime::Runtime;
 
 /// Waits until `check` returns a value. Panics with `what` if that takes longer than `time_max`.
-pub(super) async fn eventually<T, F: Future<Output = Option<T>>>(
+pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     runtime: &Runtime,
     time_max: Duration,
     what: &str,
