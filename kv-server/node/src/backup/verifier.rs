@@ -80,6 +80,7 @@ impl<'a> Verifier<'a> {
         let Inspector { runtime, node, archive } = self.inspector;
         let mut verified = None;
         let mut listed_at = runtime.now();
+        let mut lacks_target = false;
         while is_verifier(self.inspector) {
             runtime.sleep(ROLE_CHECK).await;
             let is_quiet = verified == Some(self.inspector.revision());
@@ -98,6 +99,8 @@ impl<'a> Verifier<'a> {
                 .unwrap_or_else(|error| Finding::Problem(format!("{archive} cannot be read: {error}")));
             listed_at = runtime.now();
             verified = None;
+            let lacked_target = lacks_target;
+            lacks_target = matches!(found, Finding::Problem(_)) && self.leader_lacks_target().await;
             match found {
                 Finding::Restorable(revision) => {
                     verified = Some(revision);
@@ -106,8 +109,9 @@ impl<'a> Verifier<'a> {
                 Finding::FirstUpload => self.progress.set_nothing_to_verify(),
                 // No upload may be due yet, and an election is no fault of the backups.
                 Finding::Problem(_) if self.expected.is_none() || !node.hears_leader() => {}
-                // The setting reaches the nodes one after another, and this finding would count against the next leader.
-                Finding::Problem(_) if self.leader_lacks_target().await => self.progress.set_verifying(true),
+                // The setting reaches the nodes one after another, and this finding would count against the next leader,
+                // which may have been elected only a moment ago.
+                Finding::Problem(_) if lacks_target || lacked_target => self.progress.set_verifying(true),
                 Finding::Problem(reason) => self.progress.set_unverified(reason),
             }
         }
