@@ -198,7 +198,7 @@ async fn a_traced_put_tells_its_id_and_the_way_it_took() {
     assert_eq!(json.stderr, "", "the id is in the JSON");
     let id = json.json()["trace"].as_str().unwrap().to_owned();
     let trace = real.run(&["trace", &id, "--output", "json"]).await.json();
-    assert_eq!((&trace["trace"], &trace["steps"][0]["method"]), (&id.into(), &"kv.get".into()), "{trace}");
+    assert_eq!((&trace["trace"], &trace["steps"][0]["method"]), (&id.into(), &"kv.read".into()), "{trace}");
     assert_eq!(trace["steps"][1], serde_json::Value::Null, "and nothing of the other one");
     let put = real.run(&["put", "k", "v", "--output", "json"]).await.json();
     assert_eq!(put.get("trace"), None, "not asked for");

@@ -249,6 +249,7 @@ fn a_node_that_was_restarted_is_used_again() {
 #[test]
 fn a_change_that_may_have_been_made_is_not_called_refused() {
     let (world, table, client) = cluster(10);
+    table.lock().reaches_quorum = true;
     world.run(async move {
         client.put("warm", "up").await.committed().unwrap();
         // After a second, the next node is asked as well. It answers last.

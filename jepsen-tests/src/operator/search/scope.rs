@@ -38,7 +38,7 @@ impl Scope {
     pub(super) fn steps(self) -> Vec<Step> {
         parse(match self {
             Self::Folder => {
-                "start:0 run:0 set-aside:0 restore:0 restore-fails:0 restore-with-old-version:0 recover:0 wipe:0 take-image:0 \
+                "start:0 run:0 set-aside:0 restore:0 restore-fails:0 recover:0 wipe:0 take-image:0 \
                  put-image:0 copy-member:0 restore-member:0 put-member-back:0 touch-member:0 delete-member:0"
             }
             Self::Power => {

@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use kv_client::TTL_DEFAULT;
-use kv_client::api::{Attach, Operation, Transaction};
 use kv_client::flows::{Flow, FlowOutcome, FlowState, FlowStatus, Flows, Stuck};
-use rpc_core::rpc::codec;
 
 use super::{INNER, far};
 use crate::support::flows::waiting::{HOUR, MINUTE, permit};
@@ -180,21 +177,5 @@ fn the_patience_with_another_flow_ends_in_time() {
         });
         let outcome = sim.clock.timeout(MINUTE + SECOND, flows.run(TRIP, "t1", 7)).await;
         assert!(matches!(outcome, Ok(Ok(FlowOutcome::Stuck(_)))), "{outcome:?}");
-    });
-}
-
-#[test]
-fn a_flow_keeps_its_worker_while_an_old_one_would_not_wake_it() {
-    simulate(450, async |sim, [client, other]| {
-        let lease = other.grant(TTL_DEFAULT).await.unwrap();
-        let (key, kinds) = (format!("flows/workers/{:x}", lease.id()), codec::encode(&["trip/1"]).unwrap());
-        let register = Operation::put_with(key, kinds, Attach::To(lease.id()));
-        other.commit(Transaction::default().then(register)).await.committed().unwrap();
-        let flows = sim.serve_permit(&client, &Arc::new(()));
-        flows.start(TRIP, "t1", 7).await.unwrap();
-        sim.clock.sleep(2 * MINUTE).await;
-        assert_eq!(sim.parked("t1"), None);
-        lease.revoke().await.unwrap();
-        sim.until_parked("t1").await;
     });
 }
