@@ -9,17 +9,15 @@ use crate::support::sessions::{open_for_client, settled, with_room};
 
 #[test]
 fn unused_sessions_expire_by_log_time_on_all_nodes() {
-    let (cluster, leader) = Cluster::started(62, 3, idle);
+    let (cluster, leader) = Cluster::started(62, 3, |config| {
+        idle(config);
+        config.session_lifetime = Duration::from_secs(60);
+    });
     let (used, unused) = (cluster.open(leader, 7).id, cluster.open(leader, 8).id);
     for _ in 0..2 {
-        // Slightly more than half a session lifetime of 24 hours, by the wall clocks that leaders write into
-        // the log.
-        for number in cluster.numbers() {
-            cluster.world.jump_wall_clock(number, 13 * 60 * 60 * 1_000);
-        }
+        cluster.pass(Duration::from_secs(35));
         settled(cluster.write(leader, used, 1, 5, PATIENCE));
     }
-    cluster.pass(Duration::from_secs(61));
     assert_eq!(cluster.write(leader, unused, 1, 5, PATIENCE), WriteOutcome::SessionExpired);
     assert_eq!(value(&settled(cluster.write(leader, used, 2, 5, PATIENCE))), 10);
     cluster.agree();
