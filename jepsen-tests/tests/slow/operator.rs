@@ -32,7 +32,7 @@ const STORIES: &[(u64, &[&str])] = &[
     // A restore that waits for a choice reaches an emptied member before that founds.
     (2893, &["style: Grown", "restored from different states", "sets the folder of 0 aside"]),
     // An import that is interrupted after its record begins again.
-    (21, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]),
+    (5, &["restores member/ everywhere", r#""ETCD-TAKEOVER", "UNFINISHED""#]),
     // A set aside that is interrupted and repeated does not choose the files of etcd.
     (1669, &["swaps etcd", "recovers the folder of 1", "in a command at 1"]),
     // The retention keeps the snapshot that has replaced a damaged segment.
@@ -55,7 +55,7 @@ fn the_cluster_survives_rare_accidents_of_its_operator() {
 /// In this seed, the member without an image has followed a later leader than the others elect, and could win an election.
 #[test]
 fn a_member_that_outranks_a_majority_of_images_gives_way() {
-    passes_with(75, &["puts images back on [1, 0]", "2: this data has committed writes"]);
+    passes_with(223, &["puts images back on [1, 0]", "2: this data has committed writes"]);
 }
 
 /// In this seed, the leader stops after it has made the node a learner, and before it has given it its vote.
