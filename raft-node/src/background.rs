@@ -58,7 +58,7 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, proposals: &Arc<Proposals>) {
             level::keep_raised(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)),
         );
         runtime.spawn("level hold", level::report_passed_hold(Arc::clone(&lifecycle), running.clone()));
-        runtime.spawn("old members", level::report_old_members(Arc::clone(&lifecycle), running.clone()));
+        runtime.spawn("old members", level::watch_old_members(Arc::clone(&lifecycle), running.clone()));
         runtime.spawn("space", space::watch(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));
         runtime
             .spawn("cleanup", cleanup::keep(Arc::clone(&lifecycle), running.clone(), Arc::clone(&proposals)));

@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
 use rpc_core::rpc::retry::Backoff;
 
 use crate::lifecycle::{Lifecycle, Running};
 use crate::network::messages::Supported;
 use crate::network::{RoleView, Target};
+use crate::requests::membership::{acknowledging, transfer_leadership};
 use crate::requests::proposals::Proposals;
 use crate::state::entry::Order;
 use crate::state::levels::SERVING_LEVEL;
@@ -55,24 +57,46 @@ pub(super) async fn report_passed_hold(lifecycle: Arc<Lifecycle>, running: Runni
     }
 }
 
-/// Logs each member that keeps the cluster below [`SERVING_LEVEL`], once, until the cluster has reached that level.
-pub(super) async fn report_old_members(lifecycle: Arc<Lifecycle>, running: Running) {
+/// Looks for members that keep the cluster below [`SERVING_LEVEL`], until it has reached that level. Each is logged once. As the
+/// leader, this node would stop their service too, so it lets one of them lead.
+pub(super) async fn watch_old_members(lifecycle: Arc<Lifecycle>, running: Running) {
     let mut logged = BTreeSet::new();
-    while lifecycle.pause(REPORT_INTERVAL).await && !lifecycle.has_serving_level() {
+    while lifecycle.pause(OLD_MEMBERS_INTERVAL).await && !lifecycle.has_serving_level() {
+        let mut successor = None;
         for (Target { name, address }, answer) in supported(&lifecycle, &running).await {
             let Some(answer) = answer.filter(|it| it.level < SERVING_LEVEL) else { continue };
-            if !logged.insert((name.id, answer.program_level)) {
-                continue;
+            if logged.insert((name.id, answer.program_level)) {
+                tracing::warn!(
+                    "this node cannot serve, because the member at {address} {}",
+                    obstacle(answer)
+                );
             }
-            let level = answer.level;
-            let cause = if answer.reads(SERVING_LEVEL) {
-                format!("holds the cluster at format level {level}: restart it without format_level_max")
-            } else {
-                format!("runs a version that is too old for format level {SERVING_LEVEL}: upgrade or stop it")
-            };
-            tracing::warn!("this node cannot serve, because the member at {address} {cause}");
+            if can_take_over(&running, name.id) {
+                successor = Some(name.id);
+            }
+        }
+        if successor.is_some() && running.leads() {
+            // The result does not matter: the next check looks at the roles again.
+            let _ =
+                transfer_leadership(&running, successor, lifecycle.runtime.now() + PROPOSAL_TIMEOUT).await;
         }
     }
+}
+
+/// Returns why a member answers with a level below [`SERVING_LEVEL`], and what to do.
+fn obstacle(Supported { level, program_level, .. }: Supported) -> String {
+    let cause = if program_level >= Some(SERVING_LEVEL) {
+        format!("holds the cluster at format level {level}: restart it without format_level_max")
+    } else {
+        "runs a version before 0.1.4: stop all nodes, then start all of them with this version".to_owned()
+    };
+    format!("{cause}. As soon as no such member runs, the cluster switches to level {SERVING_LEVEL} for good")
+}
+
+/// Returns whether a member votes, and follows this node.
+fn can_take_over(running: &Running, id: u64) -> bool {
+    let votes = running.metrics.borrow_watched().membership_config.voter_ids().any(|voter| voter == id);
+    votes && acknowledging(running, running.network.timers.election_max).contains(&id)
 }
 
 /// Returns the level at which a new cluster can begin, if there is one.
@@ -107,7 +131,7 @@ fn common_level(lifecycle: &Lifecycle, supported: &[(Target, Option<Supported>)]
 }
 
 /// Time between two checks for members that are too old.
-const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const OLD_MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 /// Time between the starts of the first two attempts of a new leader. It doubles with each further one, up to
 /// [`INTERVAL_MAX`].
 const INTERVAL_MIN: Duration = Duration::from_millis(10);

@@ -76,7 +76,8 @@ fn a_member_that_is_too_old_keeps_the_others_from_serving_only_while_it_runs() {
         cluster.level_max = level_max;
         cluster.start(number);
     }
-    cluster.until("there is a leader", |cluster| cluster.status(1).leader.is_some());
+    // An older program could serve as the leader.
+    cluster.until("the old member leads", |cluster| cluster.status(1).leader.is_some_and(|it| it.id == 3));
     let patience = Duration::from_millis(200);
     for number in [1, 2] {
         let opened =

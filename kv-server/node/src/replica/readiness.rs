@@ -32,8 +32,8 @@ fn missing_data(node: &Node<KvMachine>) -> String {
     }
     let level = node.level();
     format!(
-        "its data has format level {level}, and it serves once the cluster has switched to level {SERVING_LEVEL}. That needs \
-         a majority of the members, and none that runs an older version; the node's log names such a member"
+        "its data has format level {level}, and it serves once the cluster has switched to level {SERVING_LEVEL}. For that, \
+         a majority must run, and no member that runs may hold a lower level or be older than 0.1.4; see the node's log"
     )
 }
 

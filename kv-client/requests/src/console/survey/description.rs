@@ -8,6 +8,9 @@ use serde::Serialize;
 use super::{Names, SILENCE_MS_MAX, Survey, counter, disk_problem, unreached_voter};
 use crate::api::{Member, Role, Status};
 
+/// Format level below which a node does not serve. A node without data reports level 0.
+const SERVING_LEVEL: u64 = 10;
+
 /// Who leads, who cannot reach whom, and who is not ready. It is also its JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Description {
@@ -197,6 +200,8 @@ pub(super) fn why_not_ready(status: &Status) -> String {
         format!("it {problem}")
     } else if status.leader.is_none() {
         "it has no contact with a leader that has a quorum".to_owned()
+    } else if let Some(level @ 1..SERVING_LEVEL) = counter(status, "format_level") {
+        format!("it serves from format level {SERVING_LEVEL} on, and the cluster is at {level}: see its log")
     } else {
         "it does not keep up with the leader's log".to_owned()
     }
