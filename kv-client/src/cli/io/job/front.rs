@@ -4,15 +4,15 @@ use std::io::{self, IsTerminal as _, PipeReader, PipeWriter, Read as _, Write as
 use std::os::fd::{AsFd, AsRawFd as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::{self, Command};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::{env, thread};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait};
 use signal_hook::flag;
-use signal_hook::iterator::SignalsInfo;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
+use signal_hook::iterator::{Handle, SignalsInfo};
 use signal_hook::low_level::emulate_default_handler;
 
 use super::processes::{Processes, exit_of};
@@ -42,12 +42,18 @@ fn stand_in() -> io::Result<Exit> {
     platform::adopt_orphans()?;
     let processes = Processes::from_now_on();
     let (keeper, mut to_keeper, from_keeper) = start_keeper()?;
+    let early_code = Arc::new(OnceLock::new());
     thread::Builder::new().spawn({
-        let has_ctrl_c = Arc::clone(&has_ctrl_c);
-        move || exit_when_told(from_keeper, &has_ctrl_c)
+        let (early_code, caught) = (Arc::clone(&early_code), caught.handle());
+        move || await_early_code(from_keeper, &early_code, &caught)
     })?;
 
     let status = loop {
+        // Signals go to this thread, so another one could decide before the handler has set `has_ctrl_c`.
+        if let Some(&code) = early_code.get() {
+            repeat_ctrl_c(code, &has_ctrl_c);
+            process::exit(code);
+        }
         if let Some(status) = reap(keeper) {
             break status;
         }
@@ -87,12 +93,12 @@ fn start_keeper() -> io::Result<(Pid, PipeWriter, PipeReader)> {
     Ok((Pid::from_child(&keeper), to_keeper, from_keeper))
 }
 
-/// Ends this process if the keeper sends an exit code. It does when the command has ended, but other processes have not.
-fn exit_when_told(mut from_keeper: PipeReader, has_ctrl_c: &AtomicBool) {
+/// Ends the wait for signals if the keeper sends an exit code. It does when the command has ended, but other processes have not.
+fn await_early_code(mut from_keeper: PipeReader, early_code: &OnceLock<i32>, caught: &Handle) {
     let mut code = [0];
     if from_keeper.read_exact(&mut code).is_ok() {
-        repeat_ctrl_c(code[0].into(), has_ctrl_c);
-        process::exit(code[0].into());
+        early_code.get_or_init(|| code[0].into());
+        caught.close();
     }
 }
 
