@@ -58,6 +58,12 @@ fn a_member_that_outranks_a_majority_of_images_gives_way() {
     passes_with(223, &["puts images back on [1, 0]", "2: this data has committed writes"]);
 }
 
+/// In this seed, a member of the history that has ended greets a rebuilt one, which has no entry to tell the two apart.
+#[test]
+fn a_rebuilt_member_takes_no_records_from_a_history_that_has_ended() {
+    passes_with(524, &["puts images back on [0, 3, 4]", "1: this member is rebuilt: it votes as node 1219"]);
+}
+
 /// In this seed, the leader stops after it has made the node a learner, and before it has given it its vote.
 #[test]
 fn a_node_that_adds_itself_completes_an_interrupted_addition() {

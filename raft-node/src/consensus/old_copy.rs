@@ -33,15 +33,19 @@ impl LogPosition {
         self.2
     }
 
+    /// Returns the term and the node of the leader that has made the entry.
+    pub(crate) fn leader(self) -> Candidate {
+        Candidate(self.0, self.1)
+    }
+
     /// Returns whether no log with this entry can share a history with a node that has this `committed` entry and `vote`.
     ///
     /// If the node has followed no later leader, the one that made the entry has committed it. All later leaders then have it
     /// too, and make their own entries behind it (Raft paper, section 5.4.3).
     pub(crate) fn overrules(self, committed: Self, vote: Candidate) -> bool {
-        let leader = |Self(term, node, _): Self| Candidate(term, node);
         // Entries of term 0 are the initial ones, which no leader has made.
-        let is_own_commit = committed.0 > 0 && vote == leader(committed);
-        is_own_commit && leader(self) > leader(committed) && self.index() <= committed.index()
+        let is_own_commit = committed.0 > 0 && vote == committed.leader();
+        is_own_commit && self.leader() > committed.leader() && self.index() <= committed.index()
     }
 }
 

@@ -8,7 +8,7 @@ use std::io;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::consensus::introduction::Introduction;
-use crate::consensus::old_copy::{Answers, LogPosition, MemberRecords, Standing};
+use crate::consensus::old_copy::{Answers, Candidate, LogPosition, MemberRecords, Standing};
 use crate::disk::Store;
 use crate::storage::log::record::{decode_meta, encode_meta};
 
@@ -84,13 +84,16 @@ impl Contacts {
     }
 
     /// Records what another member knows. Returns true if that reveals that this node's data, whose log ends
-    /// at `last`, is an older copy.
-    pub(super) fn hear(&self, other: &Introduction, last: LogPosition) -> bool {
+    /// at `last`, is an older copy. `leader` is the one with which this node is up to date, if any.
+    pub(super) fn hear(&self, other: &Introduction, last: LogPosition, leader: Option<Candidate>) -> bool {
         let mut known = self.lock();
         if known.heard.len() < MET_MAX {
             known.heard.insert(other.name.incarnation);
         }
-        known.memory.merge(&other.memory, |incarnation| incarnation != self.own);
+        // A later leader will send its records itself, unless they come from a history that the cluster has left. With those, this
+        // node would seem to belong to that history.
+        let is_known = |incarnation| leader.is_none_or(|it| other.memory.of(incarnation).leader() <= it);
+        known.memory.merge(&other.memory, |incarnation| incarnation != self.own && is_known(incarnation));
         let is_revealed = other.memory.of(self.own) > last && known.standing == Standing::Whole;
         if is_revealed {
             known.standing = Standing::Asking(Answers::default());

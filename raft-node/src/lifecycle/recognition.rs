@@ -151,7 +151,8 @@ impl Lifecycle {
             self.amend_identity(|identity| identity.ancestry = Some(ancestry));
         }
         let progress = self.progress();
-        let is_older_copy = self.contacts.hear(other, progress.last);
+        let is_older_copy =
+            self.contacts.hear(other, progress.last, self.hears_leader().then_some(progress.vote));
         if !is_older_copy {
             return;
         }
