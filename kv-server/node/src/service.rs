@@ -33,7 +33,7 @@ use self::admit::origin::WriteId;
 use self::admit::{AdmissionState, requests};
 use self::cluster::{ClusterState, admin};
 use self::keys::limits::Space;
-use self::keys::{KeysState, read, write};
+use self::keys::{KeysState, read, sessions};
 use self::leases::LeasesState;
 use self::users::{Logins, UsersState};
 use self::watches::{Watches, WatchesState};
@@ -269,7 +269,7 @@ impl Kv for Service {
         let owned = self.keys.owners.check_request(&admitted, request.session).await;
         let work = async {
             owned?;
-            Ok::<_, Error>(write::close_session(&self.runtime, &self.keys, running, request).await?)
+            Ok::<_, Error>(sessions::close_session(&self.runtime, &self.keys, running, request).await?)
         };
         admitted.serve(work).await
     }

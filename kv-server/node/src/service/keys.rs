@@ -40,7 +40,7 @@ pub(crate) struct KeysState {
 impl KeysState {
     pub(super) fn new() -> Self {
         Self {
-            opens: Semaphore::new(write::OPENS_MAX),
+            opens: Semaphore::new(sessions::OPENS_MAX),
             closing: Arc::default(),
             owners: owners::Owners::default(),
             readings: Arc::default(),
