@@ -44,6 +44,9 @@ use self::handle::{Started, Thread, starting};
 use crate::audit::Fault;
 use crate::replica::readiness;
 use crate::service::cluster::admin;
+use crate::service::keys::commit::NativeTxn;
+use crate::service::keys::compaction::Compact;
+use crate::service::users::auth::ChangeAuth;
 use crate::service::{Running, Service};
 
 impl Node for PortNode {
@@ -261,7 +264,8 @@ impl Node for PortNode {
         self.settle(context, move |call| async move {
             let service = call.service();
             let write = call.begin_write();
-            let settled = write.settle(|| service.compact_for(call.origin(), &write, revision)).await?;
+            let settled =
+                write.settle(|| service.write_for(call.origin(), &write, Compact(revision))).await?;
             // Watches that begin at this node should see it too. The outcome stands even if this fails.
             let _ = service.runtime().timeout_at(call.deadline, service.logins().catch_up()).await;
             Ok(settled)
@@ -296,8 +300,10 @@ impl Node for PortNode {
     fn increment(&self, context: RequestContext, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
         self.settle(context, |call| async move {
             let write = call.begin_write();
-            let mut settled =
-                write.settle(|| call.service().commit_for(call.origin(), &write, commit.clone())).await?;
+            let attempt = || async {
+                call.service().write_for(call.origin(), &write, NativeTxn::new(commit.clone())?).await
+            };
+            let mut settled = write.settle(attempt).await?;
             let values = settled.take_values();
             Ok((settled.into_result()?, values))
         })
@@ -326,7 +332,9 @@ impl Node for PortNode {
     fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply> {
         self.settle(context, move |call| async move {
             let write = call.begin_write();
-            let settled = write.settle(|| call.service().grant_for(call.origin(), &write, grant)).await?;
+            let settled = write
+                .settle(|| call.service().write_for(call.origin(), &write, NativeTxn::from(grant)))
+                .await?;
             Ok(settled.into_result()?)
         })
     }
@@ -381,7 +389,8 @@ impl Node for PortNode {
     fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged> {
         self.settle(context, |call| async move {
             let write = call.begin_write();
-            write.settle(|| call.service().change_auth_for(call.origin(), &write, change.clone())).await
+            let change = || ChangeAuth { users: &call.service().users, change: change.clone() };
+            write.settle(|| call.service().write_for(call.origin(), &write, change())).await
         })
     }
 

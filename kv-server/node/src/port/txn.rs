@@ -8,6 +8,7 @@ use kv_port::{RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
+use crate::service::keys::txn::EtcdTxn;
 
 /// Performs a transaction, in the task of its caller if that has one.
 pub(super) fn perform(
@@ -48,7 +49,8 @@ async fn write_once(call: &Call, txn: &Txn) -> Result<Performed, TxnError> {
     let reader = reader(service.runtime(), &call.context);
     let reading = service.running().and_then(|running| service.keys.pin_for_txn(running, txn));
     let write = call.begin_write();
-    write.settle(|| service.write_txn(call.origin(), &write, txn, reading.as_ref(), &reader)).await?
+    let txn = EtcdTxn { keys: &service.keys, txn, reading: reading.as_ref(), reader: &reader };
+    write.settle(|| service.write_for(call.origin(), &write, txn)).await?
 }
 
 /// Performs a transaction that the log has refused because its compared ranges have changed too much. Each new write has

@@ -18,7 +18,7 @@ use tokio::sync::Notify;
 use super::repeat::{Failure, repeat};
 use crate::plant;
 use crate::service::Service;
-use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::origin::{Origin, WriteId, WriteIdSource};
 
 /// Sessions that all clients of the port share.
 pub(super) struct Writer {
@@ -133,7 +133,7 @@ struct SequenceGuard {
 }
 
 impl Write<'_> {
-    /// Makes attempts until one of them is answered, or until the deadline. Each takes its name from [`Named::id`].
+    /// Makes attempts until one of them is answered, or until the deadline. Each takes its name from [`WriteIdSource::id`].
     ///
     /// `attempt` returns `Ok` for every outcome that the log has settled, even if the write has no effect. Its errors
     /// hold only for that attempt.
@@ -226,7 +226,7 @@ impl Write<'_> {
     }
 }
 
-impl Named for Write<'_> {
+impl WriteIdSource for Write<'_> {
     fn id(&self) -> Result<WriteId, Error> {
         let mut sequence_guard = self.sequence_guard();
         let mut sessions = self.writer.sessions();

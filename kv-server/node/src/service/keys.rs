@@ -1,7 +1,8 @@
 //! Reads, writes and transactions, and the sessions that apply each write once. They know nothing of watches or members.
 
 mod bound_leases;
-pub(super) mod compaction;
+pub(crate) mod commit;
+pub(crate) mod compaction;
 mod growth;
 pub(super) mod hash;
 pub(super) mod limits;
@@ -9,12 +10,13 @@ pub(super) mod lock_reserve;
 pub(super) mod owners;
 pub(super) mod past;
 pub(super) mod prepare;
+mod put_delete_cas;
 pub(crate) mod read;
 pub(super) mod results;
 pub(super) mod sessions;
 pub(super) mod space;
 pub(crate) mod store_quota;
-pub(super) mod txn;
+pub(crate) mod txn;
 pub(super) mod write;
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Users, roles, passwords and tokens: who a client is. What it may do is decided in `admit`.
 
-pub(super) mod auth;
+pub(crate) mod auth;
 mod extensions;
 mod guesses;
 mod logins;

@@ -57,14 +57,14 @@ impl<'a> From<&'a Ctx> for Origin<'a> {
     }
 }
 
-/// Source of the name of a write. It is asked after the admission, so that the port's writes that wait there hold no
+/// Source of the id of a write. It is asked after the admission, so that the port's writes that wait there hold no
 /// place in a session.
-pub(crate) trait Named: Sync {
-    /// Returns the name for an attempt that begins now.
+pub(crate) trait WriteIdSource: Sync {
+    /// Returns the id for an attempt that begins now.
     fn id(&self) -> Result<WriteId, Error>;
 }
 
-impl Named for WriteId {
+impl WriteIdSource for WriteId {
     fn id(&self) -> Result<WriteId, Error> {
         Ok(*self)
     }

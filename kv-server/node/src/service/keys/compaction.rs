@@ -1,18 +1,18 @@
 //! Compactions that clients of etcd's API request: see [`crate::machine::compaction`].
 
-use kv_client_protocol::api::{KvError, Login};
+use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use kv_port::history::Compaction;
 use raft_node::command::Record;
-use rpc_core::runtime::Instant;
 
-use super::limits::Space;
 use super::prepare::Proposed;
+use super::write::{Write, WriteContext};
 use crate::machine::compaction;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::proposal;
 use crate::service::Running;
-use crate::service::admit::origin::WriteId;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::requests::Answer;
 
 impl Running {
     /// Returns the last revision that is compacted, as far as this node knows.
@@ -22,19 +22,35 @@ impl Running {
     }
 }
 
-/// Commits a compaction as a write of a session.
-pub(in crate::service) async fn compact(
-    space: Space<'_>,
-    id: WriteId,
-    revision: u64,
-    sender: &Login,
-    deadline: Instant,
-) -> Result<Compaction, Error> {
-    space.prepare(id, Proposed::NoKeys, deadline).await?;
-    let command = TransactionCommand::Compact(revision);
-    let attempt = proposal::Attempt::new(id, &command)?;
-    let record = proposal::commit(&space.running.node, attempt, command, sender, deadline).await?;
-    outcome(&record)
+/// Compaction of the revisions before this one, as a write of a session.
+pub(crate) struct Compact(pub(crate) u64);
+
+impl Write for Compact {
+    type Outcome = Record;
+    type Reply = Compaction;
+
+    fn operation(&self) -> Operation<'_> {
+        Operation::Operate
+    }
+
+    fn proposed(&self) -> Proposed<'_> {
+        Proposed::NoKeys
+    }
+
+    async fn propose(self, context: &WriteContext<'_>) -> Result<Record, Error> {
+        let WriteContext { space, id, ref sender, deadline } = *context;
+        let command = TransactionCommand::Compact(self.0);
+        let attempt = proposal::Attempt::new(id, &command)?;
+        Ok(proposal::commit(&space.running.node, attempt, command, sender, deadline).await?)
+    }
+
+    async fn reply(record: Record, _: &WriteContext<'_>) -> Result<Compaction, Error> {
+        outcome(&record)
+    }
+
+    fn summarize(_: &Compaction) -> Answer<'_> {
+        Answer::OK
+    }
 }
 
 fn outcome(record: &Record) -> Result<Compaction, Error> {

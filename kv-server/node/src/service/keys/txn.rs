@@ -23,6 +23,7 @@ pub(crate) use self::reading::Reading;
 pub(crate) use self::reading::Readings;
 use super::limits::Space;
 use super::prepare::Proposed;
+use super::write::{Write, WriteContext};
 use super::{KeysState, results};
 use crate::machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
@@ -32,7 +33,7 @@ use crate::plant;
 use crate::replica::proposal;
 use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
+use crate::service::admit::origin::Origin;
 use crate::service::admit::requests::Answer;
 use crate::service::{Running, Service, answer_by};
 
@@ -83,28 +84,41 @@ impl Service {
         }
         Ok(page)
     }
+}
 
-    /// Performs a transaction that writes, in one attempt. `reading` is the result of [`KeysState::pin_for_txn`].
-    pub(crate) async fn write_txn(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        txn: &Txn,
-        reading: Option<&Reading>,
-        reader: &Reader,
-    ) -> Result<Settled, Error> {
-        let admitted = self.admit(origin, Operation::WriteTxn(txn)).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let login = admitted.access.login.clone();
-        let work = async {
-            let space = self.space(running);
-            let reservation = space.prepare(id, Proposed::Etcd(txn), deadline).await?;
-            let record = self.keys.propose_txn(&space, id, txn, &login, deadline).await;
-            reservation.complete(&record);
-            settled(running, &record?, txn, reading, reader, deadline).await
-        };
-        admitted.serve_as(work, summary_of_write).await
+/// Transaction that writes.
+#[derive(Clone, Copy)]
+pub(crate) struct EtcdTxn<'a> {
+    pub(crate) keys: &'a KeysState,
+    pub(crate) txn: &'a Txn,
+    /// Result of [`KeysState::pin_for_txn`].
+    pub(crate) reading: Option<&'a Reading>,
+    pub(crate) reader: &'a Reader,
+}
+
+impl Write for EtcdTxn<'_> {
+    type Outcome = (Self, Record);
+    type Reply = Settled;
+
+    fn operation(&self) -> Operation<'_> {
+        Operation::WriteTxn(self.txn)
+    }
+
+    fn proposed(&self) -> Proposed<'_> {
+        Proposed::Etcd(self.txn)
+    }
+
+    async fn propose(self, context: &WriteContext<'_>) -> Result<Self::Outcome, Error> {
+        Ok((self, self.keys.propose_txn(self.txn, context).await?))
+    }
+
+    async fn reply((write, record): Self::Outcome, context: &WriteContext<'_>) -> Result<Settled, Error> {
+        settled(context.space.running, &record, write.txn, write.reading, write.reader, context.deadline)
+            .await
+    }
+
+    fn summarize(settled: &Settled) -> Answer<'_> {
+        summary_of_write(settled)
     }
 }
 
@@ -161,16 +175,9 @@ impl KeysState {
     }
 
     /// Proposes a transaction that writes, and returns its record.
-    async fn propose_txn(
-        &self,
-        space: &Space<'_>,
-        id: WriteId,
-        txn: &Txn,
-        login: &Login,
-        deadline: Instant,
-    ) -> Result<Record, Error> {
-        let Space { running, runtime, .. } = *space;
-        let head = sender::head(login);
+    async fn propose_txn(&self, txn: &Txn, context: &WriteContext<'_>) -> Result<Record, Error> {
+        let WriteContext { space: Space { running, runtime, .. }, id, deadline, .. } = *context;
+        let head = sender::head(&context.sender);
         let command = if has_costly_comparison(txn) {
             // Boxed so that the frequent requests are small.
             encoding::encode(&head, &Box::pin(self.checked(running, txn.clone())).await)

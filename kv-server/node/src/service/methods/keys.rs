@@ -4,13 +4,13 @@ use kv_client_protocol::api::{
     BackupStatus, EndSessions, KeyRange, KvError, KvPast, KvSessions, PastReply, PastRequest, Point,
     QuotaStatus, SESSIONS_LISTED_MAX, SessionTable, SessionsEnded, SessionsRequest, SpaceReply, SpaceRequest,
 };
-use kv_port::history::{Compaction, KeysHash};
+use kv_port::history::KeysHash;
 use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin};
-use crate::service::keys::{compaction, hash, past, sessions, space};
+use crate::service::admit::origin::Origin;
+use crate::service::keys::{hash, past, sessions, space};
 use crate::service::{Service, aside};
 
 impl KvPast for Service {
@@ -49,21 +49,6 @@ impl KvSessions for Service {
 }
 
 impl Service {
-    /// Compacts the revisions before `revision`, in one attempt.
-    pub(crate) async fn compact_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        revision: u64,
-    ) -> Result<Compaction, Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let sender = admitted.access.login.clone();
-        let work = compaction::compact(self.space(running), id, revision, &sender, deadline);
-        admitted.serve(work).await
-    }
-
     /// Returns the hash of the keys at `revision`, or at the one that this node has applied. Returns `None` if the
     /// revision does not exist yet. The time limit of `context` applies to each page.
     pub(crate) async fn hash_for(

@@ -1,21 +1,21 @@
 //! Methods for reads, commits, leases and watches.
 
 use kv_client_protocol::api::{
-    AuditReply, AuditRequest, BOUND_LEASE, Caller, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest,
+    AuditReply, AuditRequest, BOUND_LEASE, ChangesReply, ChangesRequest, CommitAnswer, CommitRequest,
     CommitWithRequest, HistoryReply, IncrementAnswer, IncrementWithRequest, Increments, KvAudit, KvError,
     KvLeaseKeys, KvStore, KvTerms, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PartReply,
-    PartRequest, ReadReply, ReadRequest, RenewRequest, Renewed, TTL_MS_MAX, Terms, Transaction,
-    TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply, WaitRequest,
+    PartRequest, ReadReply, ReadRequest, RenewRequest, Renewed, Terms, TtlEventsReply, TtlEventsRequest,
+    VersionsReply, VersionsRequest, WaitReply, WaitRequest,
 };
-use kv_port::{Commit, Error, Grant, RENEWALS_MAX};
+use kv_port::{Commit, Error, RENEWALS_MAX};
 use rpc_core::rpc::Ctx;
 
 use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
-use crate::service::admit::{access, requests};
-use crate::service::keys::results::{self, Settled};
-use crate::service::keys::{read, write};
+use crate::service::admit::origin::{Origin, WriteId};
+use crate::service::admit::requests;
+use crate::service::keys::commit::NativeTxn;
+use crate::service::keys::read;
 use crate::service::leases::{lease_keys, list, ttl_events};
 use crate::service::{Running, Service, read_aside};
 
@@ -143,65 +143,12 @@ impl Service {
         let IncrementWithRequest { request, terms, increments } = request;
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
         let CommitRequest { cluster, session, sequence, floor, transaction } = request;
-        let name = WriteId { cluster, session, sequence, floor };
+        let id = WriteId { cluster, session, sequence, floor };
         let commit = Commit { transaction, terms, is_bound, increments: Increments(increments) };
-        let mut settled = self.commit_for(ctx.into(), &name, commit).await?;
+        let mut settled = self.write_for(ctx.into(), &id, NativeTxn::new(commit)?).await?;
         let values = settled.take_values();
         let leader = self.running.get().and_then(Running::other_leader);
         Ok(IncrementAnswer { answer: CommitAnswer { reply: settled.into_reply(), leader }, values })
-    }
-
-    /// Commits a transaction, in one attempt.
-    pub(crate) async fn commit_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        mut commit: Commit,
-    ) -> Result<Settled, Error> {
-        commit.increments.check(&commit.transaction, commit.terms.as_ref())?;
-        if let Some(ttl_ms) = commit.increments.ttl_ms() {
-            // The state machine grants this lease only if an increment creates its key.
-            commit.transaction.grant_ms = Some(ttl_ms);
-            commit.is_bound = true;
-        }
-
-        let spelled = commit.increments.spelled_out(&commit.transaction);
-        let admitted = self.admit(origin, Operation::Commit(&spelled, commit.terms.as_ref())).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let login = admitted.access.login.clone();
-        let owned = self.keys.owners.check_request(&admitted, id.session).await;
-        let work = async {
-            owned?;
-            // Only a user may not be allowed to learn all results.
-            let written = matches!(login.caller, Caller::User(_)).then(|| commit.transaction.clone());
-            let mut settled = write::commit(self.space(running), id, commit, &login, deadline).await?;
-            if let (Some(written), Settled::Answered(reply, _)) = (written, &mut settled) {
-                access::hide_committed(&running.node, &login, &written, reply);
-            }
-            Ok::<_, Error>(settled)
-        };
-        admitted.serve_as(work, results::committed).await
-    }
-
-    /// Grants a lease to a client of etcd's API, in one attempt. It may live longer than those of the store's own
-    /// API, and have any id.
-    pub(crate) async fn grant_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        grant: Grant,
-    ) -> Result<Settled, Error> {
-        let commit = Commit::from(grant);
-        // Admission checks the limits of the store's own API. The state machine takes any time to live.
-        let checked =
-            Transaction { grant_ms: Some(grant.ttl_ms.min(TTL_MS_MAX)), ..commit.transaction.clone() };
-        let admitted = self.admit(origin, Operation::Commit(&checked, commit.terms.as_ref())).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let login = admitted.access.login.clone();
-        let work = write::commit(self.space(running), id, commit, &login, deadline);
-        admitted.serve_as(work, results::committed).await
     }
 
     /// Returns a page of the keys of a lease. It needs the same rights as a list with this lease and its keys.

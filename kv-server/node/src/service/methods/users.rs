@@ -1,17 +1,15 @@
 //! Methods for users, roles and logins.
 
 use kv_client_protocol::api::{
-    AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthQuestion, AuthToken, Credentials, KvAuth,
-    KvError,
+    AuthAnswer, AuthChangeRequest, AuthChanged, AuthQuestion, AuthToken, Credentials, KvAuth, KvError,
 };
 use kv_port::Error;
 use rpc_core::rpc::Ctx;
 
 use crate::service::Service;
 use crate::service::admit::operation::Operation;
-use crate::service::admit::origin::{Named, Origin, WriteId};
-use crate::service::admit::requests;
-use crate::service::users::auth;
+use crate::service::admit::origin::{Origin, WriteId};
+use crate::service::users::auth::{self, ChangeAuth};
 
 impl KvAuth for Service {
     async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {
@@ -20,8 +18,8 @@ impl KvAuth for Service {
 
     async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError> {
         let AuthChangeRequest { cluster, session, sequence, floor, change } = request;
-        let name = WriteId { cluster, session, sequence, floor };
-        Ok(self.change_auth_for((&ctx).into(), &name, change).await?)
+        let id = WriteId { cluster, session, sequence, floor };
+        Ok(self.write_for((&ctx).into(), &id, ChangeAuth { users: &self.users, change }).await?)
     }
 
     async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError> {
@@ -39,25 +37,6 @@ impl Service {
         let admitted = self.admit(origin, Operation::Auth(&question)).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
         admitted.serve(auth::answer(running, &question, deadline)).await
-    }
-
-    /// Changes users or roles, in one attempt.
-    pub(crate) async fn change_auth_for(
-        &self,
-        origin: Origin<'_>,
-        name: &dyn Named,
-        change: AuthChange,
-    ) -> Result<AuthChanged, Error> {
-        let admitted = self.admit(origin, Operation::AuthChange(&change)).await?;
-        let id = name.id()?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let sender = admitted.access.login.clone();
-        let owned = self.keys.owners.check_request(&admitted, id.session).await;
-        let work = async {
-            owned?;
-            auth::change_auth(self.space(running), &self.users, id, change, &sender, deadline).await
-        };
-        admitted.serve_as(work, requests::changed).await
     }
 
     /// Returns a token for a user with a password.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials, KeyRange, KvError,
-    Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
+    NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
 use kv_port::Error;
 use raft_node::command::{Record, Verdict};
@@ -22,25 +22,45 @@ use crate::machine::follow;
 use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Running;
-use crate::service::admit::access;
-use crate::service::admit::origin::WriteId;
-use crate::service::keys::limits::Space;
+use crate::service::admit::operation::Operation;
+use crate::service::admit::requests::Answer;
+use crate::service::admit::{access, requests};
 use crate::service::keys::prepare::Proposed;
+use crate::service::keys::write::{Write, WriteContext};
 
-/// Commits a change of users or roles.
-pub(in crate::service) async fn change_auth(
-    space: Space<'_>,
-    users: &UsersState,
-    id: WriteId,
-    change: AuthChange,
-    sender: &Login,
-    deadline: Instant,
-) -> Result<AuthChanged, Error> {
-    let running = space.running;
-    space.prepare(id, Proposed::NoKeys, deadline).await?;
-    let attempt = proposal::Attempt::new(id, &without_password(&change))?;
-    let command = TransactionCommand::Auth(users.command(space.runtime, change, deadline).await?);
-    changed(&proposal::commit(&running.node, attempt, command, sender, deadline).await?)
+/// Change of users or roles, as a write of a session.
+pub(crate) struct ChangeAuth<'a> {
+    pub(crate) users: &'a UsersState,
+    pub(crate) change: AuthChange,
+}
+
+impl Write for ChangeAuth<'_> {
+    type Outcome = Record;
+    type Reply = AuthChanged;
+
+    fn operation(&self) -> Operation<'_> {
+        Operation::AuthChange(&self.change)
+    }
+
+    fn proposed(&self) -> Proposed<'_> {
+        Proposed::NoKeys
+    }
+
+    async fn propose(self, context: &WriteContext<'_>) -> Result<Record, Error> {
+        let WriteContext { space, id, ref sender, deadline } = *context;
+        let attempt = proposal::Attempt::new(id, &without_password(&self.change))?;
+        let command =
+            TransactionCommand::Auth(self.users.command(space.runtime, self.change, deadline).await?);
+        Ok(proposal::commit(&space.running.node, attempt, command, sender, deadline).await?)
+    }
+
+    async fn reply(record: Record, _: &WriteContext<'_>) -> Result<AuthChanged, Error> {
+        changed(&record)
+    }
+
+    fn summarize(changed: &AuthChanged) -> Answer<'_> {
+        requests::changed(changed)
+    }
 }
 
 impl Logins<'_> {
