@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::{KvClient, Role, Status};
+use kv_client::api::{KvNodeClient, Role, Status};
 use rpc_core::driver::fault::{FaultHits, LinkPolicy};
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
@@ -166,7 +166,7 @@ const STATUS_PATIENCE: Duration = Duration::from_millis(500);
 /// # Errors
 /// Describes why the node did not answer.
 pub async fn status<C: Cluster>(cluster: &C, peer: &Peer, node: u64) -> Result<Status, String> {
-    let asked = KvClient::new(peer.remote(cluster.address(node))).status().timeout(STATUS_PATIENCE).await;
+    let asked = KvNodeClient::new(peer.remote(cluster.address(node))).status().timeout(STATUS_PATIENCE).await;
     asked.map_err(|error| error.to_string())
 }
 

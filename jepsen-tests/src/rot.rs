@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Client;
-use kv_client::api::{Consistency, GetRequest};
+use kv_client::api::{Consistency, GetRequest, KvClient};
 use kv_server::folder::{Volume, names};
 use kv_server::offline;
 use raft_node::offline::Founder;
@@ -405,7 +405,7 @@ impl Story {
     /// Reads from the node's own disk.
     async fn read(&self, node: u64, key: &str) -> Result<Option<Bytes>, String> {
         let request = GetRequest { key: key.to_owned().into(), consistency: Consistency::Stale };
-        let reply = self.client.node(address(node)).get(request).timeout(PATIENCE).await;
+        let reply = self.client.service::<KvClient>(address(node)).get(request).timeout(PATIENCE).await;
         Ok(reply
             .map_err(|error| format!("node {node} does not serve {key}: {error}"))?
             .value

@@ -19,7 +19,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use kv_client::api::{FaultsReply, FaultsRequest, KvClient, KvError, LinkFault, MemberChange};
+use kv_client::api::{
+    FaultsReply, FaultsRequest, KvClusterClient, KvError, KvNodeClient, LinkFault, MemberChange,
+};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::driver::fault::{Direction, FaultHits, LinkPolicy};
 use rpc_core::driver::key_file;
@@ -332,7 +334,7 @@ impl ProcessCluster {
 
     async fn ask(&self, id: u64, request: FaultsRequest) -> Result<FaultsReply, CallError<KvError>> {
         let remote = self.inner.admin.remote(self.address(id));
-        let reply = KvClient::new(remote).faults(request).timeout(ATTEMPT).await?;
+        let reply = KvNodeClient::new(remote).faults(request).timeout(ATTEMPT).await?;
         self.node(id, |node| node.hits = reply.hits);
         Ok(reply)
     }
@@ -490,7 +492,7 @@ impl ProcessCluster {
     /// Asks the leader to transfer its leadership, as `kv-client leader move` does.
     async fn transfer(&self, leader: Option<u64>) {
         let Some(leader) = leader else { return };
-        let client = KvClient::new(self.inner.admin.remote(self.address(leader)));
+        let client = KvClusterClient::new(self.inner.admin.remote(self.address(leader)));
         let moved = client.member_change(MemberChange::Lead { id: None }).timeout(TRANSFER_TIMEOUT).await;
         // A transfer that failed or was not confirmed in time does not count.
         self.count(FaultKind::Transfer, u64::from(moved.is_ok_and(|moved| moved.id != leader)));

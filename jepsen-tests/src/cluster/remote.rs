@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use kv_client::api::{FaultsRequest, KvClient, KvExtensionsClient, MemberFault, MemberFaultsRequest, Status};
+use kv_client::api::{FaultsRequest, KvNodeClient, MemberFault, MemberFaultsRequest, Status};
 use kv_client::shell::ALLOW_FAULTS;
 use kv_client::{Client, Endpoint, SystemNames};
 use parking_lot::Mutex;
@@ -100,7 +100,7 @@ impl RemoteCluster {
         node: Node,
         request: MemberFaultsRequest,
     ) -> Result<Vec<MemberFault>, ClusterError> {
-        let service = KvExtensionsClient::new(self.inner.admin.remote(node.address));
+        let service = KvNodeClient::new(self.inner.admin.remote(node.address));
         let answer = service.member_faults(request).timeout(CALL_TIMEOUT).await;
         let failed = |error| ClusterError(format!("cannot use the faults of node {}: {error}", node.id));
         Ok(answer.map_err(failed)?.faults)
@@ -256,7 +256,7 @@ impl Cluster for RemoteCluster {
     async fn hits(&self) -> Hits {
         let Inner { admin, nodes, hits, .. } = &*self.inner;
         let counts = nodes.iter().map(async |(number, node)| {
-            let call = KvClient::new(admin.remote(node.address)).faults(FaultsRequest::default());
+            let call = KvNodeClient::new(admin.remote(node.address)).faults(FaultsRequest::default());
             if let Ok(reply) = call.timeout(CALL_TIMEOUT).await {
                 hits.lock().insert(*number, reply.hits);
             }

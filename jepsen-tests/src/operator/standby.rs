@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvFollowClient, SourceConfig, SourceKind};
+use kv_client::api::{FollowOrder, FollowPhase, FollowStatus, KvStandbyClient, SourceConfig, SourceKind};
 use kv_server::server::Server;
 use raft_node::machine::HistoryLimits;
 
@@ -208,7 +208,7 @@ async fn order(operator: &Operator, node: SocketAddr, order: FollowOrder) -> Res
     let clock = operator.machines.clock();
     let deadline = clock.now() + STEP_TIME_MAX;
     loop {
-        let node = KvFollowClient::new(operator.machines.peer.remote(node));
+        let node = KvStandbyClient::new(operator.machines.peer.remote(node));
         match node.follow_order(order.clone()).timeout(ORDER_TIMEOUT).once().await {
             Ok(_) => return Ok(()),
             Err(error) if clock.now() >= deadline => return Err(format!("{order:?} is refused: {error}")),
@@ -218,7 +218,7 @@ async fn order(operator: &Operator, node: SocketAddr, order: FollowOrder) -> Res
 }
 
 async fn status(operator: &Operator, node: SocketAddr) -> Option<FollowStatus> {
-    let node = KvFollowClient::new(operator.machines.peer.remote(node));
+    let node = KvStandbyClient::new(operator.machines.peer.remote(node));
     node.follow_status(true).timeout(Duration::from_secs(1)).once().await.ok()
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kv_client::api::{
-    FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, KvFollowClient, SourceConfig,
+    FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, KvStandbyClient, SourceConfig,
     SourceKind,
 };
 use rpc_core::runtime::{Instant, Runtime};
@@ -151,7 +151,7 @@ impl<'a> Operator<'a> {
         if let Some(hidden) = hidden {
             // A node that has not applied the order still answers for the cluster that it was.
             for node in self.follower.nodes() {
-                let node: KvFollowClient = self.worker.client.service(address(node));
+                let node: KvStandbyClient = self.worker.client.service(address(node));
                 let status = || node.follow_status(false).timeout(STATUS_TIMEOUT).once();
                 while !status().await.is_ok_and(|status| status.following.is_some()) {
                     self.pause().await?;
@@ -381,7 +381,7 @@ impl<'a> Operator<'a> {
         self.worker.random.pick(&self.sites.servers(self.follower)).map(|(node, _)| *node)
     }
 
-    fn any_service(&mut self) -> Option<KvFollowClient> {
+    fn any_service(&mut self) -> Option<KvStandbyClient> {
         let node = self.any_node()?;
         Some(self.worker.client.service(address(node)))
     }

@@ -64,7 +64,7 @@ pub(super) async fn write(client: &Client, txn: Txn) -> Outcome {
 
 async fn node(client: &Client) -> Option<KvClient> {
     let addresses = client.addresses(client.endpoints().first()?.as_str()).await.ok()?;
-    Some(client.node(*addresses.first()?))
+    Some(client.service(*addresses.first()?))
 }
 
 /// One round in this many uses the released requests.

@@ -1,4 +1,4 @@
-//! Protocol between client and server: the service trait, and its types. They are versioned by [`PROTOCOL`],
+//! Protocol between client and server: the service traits, and their types. They are versioned by [`PROTOCOL`],
 //! and independent of the types in the log.
 //!
 //! This module knows nothing of routing, retries or the implementation of the methods.
@@ -12,12 +12,10 @@ mod auth;
 mod cluster;
 mod denial;
 mod error;
-mod extensions;
 mod keys;
 mod leases;
 mod service;
 mod session;
-mod store;
 #[cfg(test)]
 mod tests;
 
@@ -30,34 +28,24 @@ pub use self::cluster::admin::{
 pub use self::cluster::faults::{MemberFault, MemberFaults, MemberFaultsRequest};
 #[doc(hidden)]
 pub use self::cluster::follow::{
-    Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, KvFollow,
-    KvFollowClient, NextPage, SourceConfig, SourceKind, Standby, Switched, kv_follow_services,
+    Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, NextPage,
+    SourceConfig, SourceKind, Standby, Switched,
 };
-pub use self::cluster::http::{HttpAddress, KvHttp, KvHttpClient, kv_http_services};
-pub use self::cluster::keys::{
-    KeyUse, KvKeys, KvKeysClient, OLD_CLIENTS_MAX, OldClient, UserFile, kv_keys_services,
-};
-pub use self::cluster::learners::{KvLearners, KvLearnersClient, Learners, kv_learners_services};
+pub use self::cluster::http::HttpAddress;
+pub use self::cluster::keys::{KeyUse, OLD_CLIENTS_MAX, OldClient, UserFile};
+pub use self::cluster::learners::Learners;
 #[doc(hidden)]
 pub use self::cluster::load::{
     ClientLoad, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, RoundTrip, Timing, TraceSplit, TraceSplits,
 };
 #[doc(hidden)]
-pub use self::cluster::past::{
-    BackupStatus, KvPast, KvPastClient, PastKey, PastPage, PastReply, PastRequest, Point, kv_past_services,
-};
-pub use self::cluster::roster::{KvRoster, KvRosterClient, RosterError, kv_roster_services, peer_address};
+pub use self::cluster::past::{BackupStatus, PastKey, PastPage, PastReply, PastRequest, Point};
+pub use self::cluster::roster::{RosterError, peer_address};
 #[doc(hidden)]
-pub use self::cluster::size::{
-    CLUSTER_SIZE_MAX, JoinReply, JoinRequest, KvSize, KvSizeClient, ResizeRequest, Resized, kv_size_services,
-};
+pub use self::cluster::size::{CLUSTER_SIZE_MAX, JoinReply, JoinRequest, ResizeRequest, Resized};
 #[doc(hidden)]
 pub use self::cluster::unreachable::Unreachable;
-#[doc(hidden)]
-pub use self::extensions::{KvExtensions, KvExtensionsClient, kv_extensions_services};
-pub use self::keys::audit::{
-    AuditReply, AuditRequest, AuditedChange, HistoryReply, KvAudit, KvAuditClient, kv_audit_services,
-};
+pub use self::keys::audit::{AuditReply, AuditRequest, AuditedChange, HistoryReply};
 #[doc(hidden)]
 pub use self::keys::changes_part::{PartReply, PartRequest};
 pub use self::keys::folders::{FolderEntry, Folders};
@@ -71,7 +59,7 @@ pub use self::keys::increment::{IncrementAnswer, IncrementRequest, IncrementWith
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
 #[doc(hidden)]
 pub use self::keys::space::{QuotaStatus, QuotasReply, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
-pub use self::keys::terms::{CommitWithRequest, KvTerms, KvTermsClient, Terms, kv_terms_services};
+pub use self::keys::terms::{CommitWithRequest, Terms};
 pub use self::keys::transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
     OperationResult, Performed, Relation, Test, Transaction,
@@ -87,15 +75,12 @@ pub use self::leases::candidates::{Candidacy, Candidates, Position, is_lock_key}
 pub use self::leases::lease::{
     Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease,
 };
-pub use self::leases::lease_keys::{
-    KvLeaseKeys, KvLeaseKeysClient, LeaseKeysReply, LeaseKeysRequest, kv_lease_keys_services,
-};
+pub use self::leases::lease_keys::{LeaseKeysReply, LeaseKeysRequest};
 #[doc(hidden)]
 pub use self::leases::ttl_events::{ChangeId, TTL_EVENTS_MAX, TtlEvent, TtlEventsReply, TtlEventsRequest};
 pub use auth::{
     ADDRESS, Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion,
-    AuthToken, CALLER, Caller, Credentials, KvAuth, KvAuthClient, LOGIN, Login, NAME_SIZE_MAX,
-    PASSWORD_SIZE_MAX, Permission, ROOT, kv_auth_services,
+    AuthToken, CALLER, Caller, Credentials, LOGIN, Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission, ROOT,
 };
 #[doc(hidden)]
 pub use denial::Denial;
@@ -104,12 +89,12 @@ pub use raft_types::{
     Consistency, FindError, Learner, ListedSession, MemberChange, Role, Roster, RosterChange, RosterMember,
     SessionTable, SessionsEnded, SnapshotProgress, TraceStep,
 };
-pub use service::{Kv, KvClient, KvQuorum, KvQuorumClient, kv_quorum_services, kv_services};
-pub use session::{
-    CloseRequest, EndSessions, KvSessions, KvSessionsClient, OpenRequest, Opened, SessionsRequest,
-    kv_sessions_services,
+pub use service::{
+    Kv, KvAuth, KvAuthClient, KvBackup, KvBackupClient, KvClient, KvCluster, KvClusterClient, KvNode,
+    KvNodeClient, KvStandby, KvStandbyClient, kv_auth_services, kv_backup_services, kv_cluster_services,
+    kv_node_services, kv_services, kv_standby_services,
 };
-pub use store::{KvStore, KvStoreClient, kv_store_services};
+pub use session::{CloseRequest, EndSessions, OpenRequest, Opened, SessionsRequest};
 
 /// Version of this protocol. A server returns it in [`Version`]. Within one version, types are only extended.
 pub const PROTOCOL: u32 = 1;

@@ -39,8 +39,8 @@ use self::lobbies::Lobbies;
 use self::waiting::Waiting;
 use crate::api::{
     self, ADDRESS, Caller, ChangeError, Changed, Consistency, Denial, Expect, GetReply, GetRequest, Hint,
-    KvClient, KvError, KvRosterClient, Login, MemberChange, OpenRequest, ResolveRequest, Resolved, Roster,
-    RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    KvClient, KvClusterClient, KvError, KvNodeClient, Login, MemberChange, OpenRequest, ResolveRequest,
+    Resolved, Roster, RosterChange, RosterError, Version, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use crate::endpoint::{Endpoint, NoNames};
 use crate::into_bytes::IntoBytes;
@@ -105,7 +105,7 @@ impl Client {
     }
 
     /// Returns the same client with this trace id on its requests. The nodes keep the steps of these requests
-    /// for a while ([`api::Kv::trace`]).
+    /// for a while ([`api::KvNode::trace`]).
     #[must_use]
     pub fn with_trace(&self, trace: u128) -> Self {
         Self { trace: Some(trace), ..self.clone() }
@@ -261,7 +261,7 @@ impl Client {
             last = answer.err();
             ControlFlow::Continue(retry)
         };
-        let call = self.remotely(|node: &KvClient| node.member_change(change.clone()));
+        let call = self.remotely(|node: &KvClusterClient| node.member_change(change.clone()));
         let changed = send_with_retries(&self.inner, Kind::Question, deadline, call, judge).await;
         changed.unwrap_or_else(|| {
             Err(last.unwrap_or(CallError::Method(ChangeError::Refused(KvError::Deadline))))
@@ -274,7 +274,7 @@ impl Client {
     /// Fails if no member answers in time.
     pub async fn roster(&self) -> Result<Roster, Refusal> {
         let mut ledger = Ledger::default();
-        let call = self.remotely(KvRosterClient::roster);
+        let call = self.remotely(KvClusterClient::roster);
         let judge = |answer: Result<Roster, CallError<KvError>>| match answer.map_err(deny_missing_method) {
             Ok(roster) if !roster.members.is_empty() => ControlFlow::Break(roster),
             Ok(_) => {
@@ -311,7 +311,7 @@ impl Client {
             last = answer.err();
             ControlFlow::Continue(retry)
         };
-        let call = self.remotely(|node: &KvRosterClient| node.roster_change(change.clone()));
+        let call = self.remotely(|node: &KvClusterClient| node.roster_change(change.clone()));
         let changed = send_with_retries(&self.inner, Kind::Question, deadline, call, judge).await;
         changed.unwrap_or_else(|| Err(last.unwrap_or_else(|| CallError::Method(KvError::Deadline.into()))))
     }
@@ -345,13 +345,13 @@ impl Client {
         self.inner.resolve(name).await
     }
 
-    /// Returns the service of one node, without routing and retries.
-    pub fn node(&self, address: SocketAddr) -> KvClient {
+    /// Returns the service for the state of one node, without routing and retries.
+    pub fn node(&self, address: SocketAddr) -> KvNodeClient {
         self.inner.service(address)
     }
 
     /// Returns any service of one node, without routing and retries. `C` is the client of a service, such as
-    /// [`api::KvHttpClient`].
+    /// [`api::KvClusterClient`].
     pub fn service<C: From<Remote>>(&self, address: SocketAddr) -> C {
         self.inner.service(address)
     }
@@ -383,7 +383,7 @@ impl Client {
             Err(CallError::Method(never)) => match never {},
             Err(CallError::Rpc(error)) => ControlFlow::Continue(ledger.note(error.into())),
         };
-        let call = self.remotely(KvClient::version);
+        let call = self.remotely(KvNodeClient::version);
         let answer = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await;
         answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }

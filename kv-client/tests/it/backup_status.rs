@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use kv_client::api::{BackupStatus, KvError, KvPast, PastReply, PastRequest, kv_past_services};
+use kv_client::api::{BackupStatus, KvBackup, KvError, PastReply, PastRequest, kv_backup_services};
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
 use serde_json::json;
@@ -13,7 +13,7 @@ use crate::support::played;
 #[derive(Default)]
 struct Backups(Mutex<Option<BackupStatus>>);
 
-impl KvPast for Backups {
+impl KvBackup for Backups {
     async fn backup_status(&self, _: Ctx) -> Result<Option<BackupStatus>, KvError> {
         Ok(self.0.lock().unwrap().clone())
     }
@@ -27,7 +27,7 @@ impl KvPast for Backups {
 async fn status_shows_the_backups_and_warns_if_they_fail_or_are_old() {
     let backups = Arc::new(Backups::default());
     let real = Real::start_serving(Security::insecure(), |table| {
-        played::services(table, 1).merge(kv_past_services(backups.clone()))
+        played::services(table, 1).merge(kv_backup_services(backups.clone()))
     });
     for without in [&real, &Real::start()] {
         let ran = without.run(&["status"]).await;

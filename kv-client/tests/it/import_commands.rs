@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use kv_client::api::{
-    BackupStatus, KvError, KvPast, PastKey, PastPage, PastReply, PastRequest, Point, VALUE_SIZE_MAX,
-    kv_past_services,
+    BackupStatus, KvBackup, KvError, PastKey, PastPage, PastReply, PastRequest, Point, VALUE_SIZE_MAX,
+    kv_backup_services,
 };
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Security;
@@ -170,7 +170,7 @@ struct Backup {
     is_read: Mutex<bool>,
 }
 
-impl KvPast for Backup {
+impl KvBackup for Backup {
     async fn backup_status(&self, _: Ctx) -> Result<Option<BackupStatus>, KvError> {
         Ok(None)
     }
@@ -199,7 +199,7 @@ impl KvPast for Backup {
 #[tokio::test]
 async fn revert_reads_a_backup_at_a_time() {
     let real = Real::start_serving(Security::insecure(), |table| {
-        let backup = kv_past_services(Arc::new(Backup { is_read: Mutex::new(false) }));
+        let backup = kv_backup_services(Arc::new(Backup { is_read: Mutex::new(false) }));
         played::services(table, 1).merge(backup)
     });
     set(&real, "b", Some(b"new"), None);

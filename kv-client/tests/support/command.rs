@@ -5,7 +5,7 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use kv_client::Token;
-use kv_client::api::{kv_learners_services, kv_past_services};
+use kv_client::api::kv_backup_services;
 use rpc_core::driver::system;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
@@ -31,19 +31,20 @@ impl Real {
     }
 
     pub(crate) fn start_with(security: Security) -> Self {
-        Self::start_serving(security, |table| services(table, 1).merge(kv_past_services(table.node(1))))
+        Self::start_serving(security, |table| services(table, 1).merge(kv_backup_services(table.node(1))))
     }
 
     /// Starts a node that reports a member that receives the state.
     pub(crate) fn start_with_learners() -> Self {
-        Self::start_serving(Security::insecure(), |table| {
-            services(table, 1).merge(kv_learners_services(table.node(1)))
-        })
+        let real = Self::start();
+        real.table.lock().has_learner = true;
+        real
     }
 
     pub(crate) fn start_serving(security: Security, services: impl FnOnce(&Table) -> Services) -> Self {
         let runtime = system::runtime(tokio::runtime::Handle::current());
         let table = Table::new(1);
+        table.lock().reaches_quorum = true;
         let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
         let services = services(&table);
         let peer =

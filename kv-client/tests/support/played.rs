@@ -9,16 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Age, ChangeError, Changed, CloseRequest, CommitReply, Connection, Connections, ConnectionsRequest,
-    EndSessions, Expect, FaultsReply, FaultsRequest, FollowOrder, FollowStatus, GetReply, GetRequest, Health,
-    Hint, InspectRequest, Inspected, Kv, KvError, KvFollow, KvLearners, KvQuorum, KvRoster, KvSessions,
-    Learner, Learners, ListedSession, Member, MemberChange, OpenRequest, Opened, PROTOCOL, RangeReply,
-    RangeRequest, ResolveRequest, Resolved, Role, Roster, RosterChange, RosterError, SESSIONS_MAX,
-    SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
-    SnapshotProgress, Status, TraceRequest, TraceSpan, TraceStep, Traced, Unknowable, Version, Versioned,
-    WatchReply, WatchRequest, WriteAnswer, WriteOp, WriteReply, WriteRequest, kv_audit_services,
-    kv_follow_services, kv_quorum_services, kv_roster_services, kv_services, kv_sessions_services,
-    kv_store_services,
+    Age, ChangeError, Changed, CommitReply, Connection, Connections, ConnectionsRequest, EndSessions, Expect,
+    FaultsReply, FaultsRequest, FollowOrder, FollowStatus, GetReply, Health, Hint, HttpAddress,
+    InspectRequest, Inspected, JoinReply, JoinRequest, KeyUse, KvCluster, KvError, KvNode, KvStandby,
+    Learner, Learners, ListedSession, Member, MemberChange, MemberFaults, MemberFaultsRequest, MemberLoad,
+    Opened, PROTOCOL, QuotasReply, ResizeRequest, Resized, ResolveRequest, Resolved, Role, Roster,
+    RosterChange, RosterError, SESSIONS_MAX, SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes,
+    SnapshotOffer, SnapshotPart, SnapshotProgress, Status, TraceRequest, TraceSpan, TraceSplits, TraceStep,
+    Traced, Unknowable, Version, Versioned, WriteOp, WriteReply, WriteRequest, kv_cluster_services,
+    kv_node_services, kv_services, kv_standby_services,
 };
 use kv_client::{Client, Endpoint};
 use rpc_core::peer::Peer;
@@ -62,6 +61,8 @@ pub(crate) struct State {
     pub(crate) leader: Option<Hint>,
     /// Answer to the request whether a node reaches a quorum.
     pub(crate) reaches_quorum: bool,
+    /// A member receives the state.
+    pub(crate) has_learner: bool,
     /// Trace, node and method of all traced requests.
     pub(crate) traced: Vec<(u128, usize, &'static str)>,
     /// Number of requests that each node received, by method.
@@ -122,6 +123,7 @@ impl Table {
             manners: BTreeMap::new(),
             leader: None,
             reaches_quorum: false,
+            has_learner: false,
             traced: Vec::new(),
             calls: BTreeMap::new(),
             random: SeededRandom::new(seed),
@@ -359,58 +361,10 @@ impl Node {
     }
 }
 
-impl KvLearners for Node {
-    async fn learners(&self, _: Ctx) -> Result<Learners, KvError> {
-        let received = self.count("learners") << 20;
-        let snapshot = SnapshotProgress { written: 9 << 20, size: Some(9 << 20), received, installed: 0 };
-        let learner = Learner {
-            id: 5,
-            address: SLOW.to_owned(),
-            voter: false,
-            answers: true,
-            matched: None,
-            last_log: Some(9),
-            snapshot: Some(snapshot),
-        };
-        Ok(Learners { learners: vec![learner] })
-    }
-}
-
-impl Kv for Node {
-    async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {
-        self.meet(&ctx, "open_session", |state| Ok(state.open(request.nonce))).await
-    }
-
-    async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
-        self.meet(&ctx, "close_session", |state| {
-            state.sessions.remove(&request.session);
-            Ok(())
-        })
-        .await
-    }
-
-    async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
-        self.meet(&ctx, "write", |state| {
-            let reply = state.write(&request)?;
-            Ok(WriteAnswer { reply, leader: state.leader.clone() })
-        })
-        .await
-    }
-
-    async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
-        self.meet(&ctx, "resolve", |state| Ok(state.resolve(&request))).await
-    }
-
-    async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
-        self.meet(&ctx, "get", |state| Ok(state.get(&request.key))).await
-    }
-
-    async fn range(&self, _: Ctx, _: RangeRequest) -> Result<RangeReply, KvError> {
-        unreachable!("the client reads ranges with `kv.read`")
-    }
-
-    async fn watch(&self, _: Ctx, _: WatchRequest) -> Result<WatchReply, KvError> {
-        unreachable!("the client watches with `kv.changes`")
+impl KvNode for Node {
+    async fn version(&self, _: Ctx) -> Result<Version, Never> {
+        *self.table.lock().calls.entry((self.index, "version")).or_default() += 1;
+        Ok(Version { version: "0.0.0".to_owned(), protocol: PROTOCOL })
     }
 
     async fn status(&self, _: Ctx) -> Result<Status, Never> {
@@ -449,6 +403,36 @@ impl Kv for Node {
         })
     }
 
+    async fn health_local(&self, _: Ctx) -> Result<Health, Never> {
+        let refuses = matches!(self.table.lock().manners.get(&self.index), Some(Manner::Refuse(_)));
+        let reason = refuses.then(|| "the disk failed".to_owned());
+        Ok(Health { healthy: !refuses, reason })
+    }
+
+    async fn reaches_quorum(&self, _: Ctx) -> Result<bool, Never> {
+        Ok(self.table.lock().reaches_quorum)
+    }
+
+    async fn http_address(&self, _: Ctx) -> Result<HttpAddress, Never> {
+        Ok(HttpAddress { url: None })
+    }
+
+    async fn key_use(&self, _: Ctx) -> Result<KeyUse, Never> {
+        unreachable!("no test of this node changes keys")
+    }
+
+    async fn user_keys(&self, _: Ctx) -> Result<String, Never> {
+        Ok(String::new())
+    }
+
+    async fn quotas(&self, _: Ctx) -> Result<QuotasReply, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn last_minute(&self, _: Ctx) -> Result<MemberLoad, KvError> {
+        Err(not_simulated())
+    }
+
     async fn trace(&self, ctx: Ctx, request: TraceRequest) -> Result<Traced, Never> {
         let state = self.table.lock();
         let mine = state.traced.iter().filter(|(id, node, _)| (*id, *node) == (request.trace, self.index));
@@ -463,10 +447,57 @@ impl Kv for Node {
         Ok(Traced { node: self.index as u64, spans: (0..).zip(mine).map(span).collect() })
     }
 
-    async fn health_local(&self, _: Ctx) -> Result<Health, Never> {
-        let refuses = matches!(self.table.lock().manners.get(&self.index), Some(Manner::Refuse(_)));
-        let reason = refuses.then(|| "the disk failed".to_owned());
-        Ok(Health { healthy: !refuses, reason })
+    async fn trace_splits(&self, _: Ctx, _: TraceRequest) -> Result<TraceSplits, Never> {
+        Ok(TraceSplits::default())
+    }
+
+    async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
+        let connection = Connection {
+            address: ctx.address,
+            inbound: true,
+            encrypted: false,
+            idle_ms: 1,
+            rtt_us: 250,
+            serving: 1,
+            calling: 0,
+            bytes_received: 100,
+            bytes_sent: 200,
+        };
+        let closed = u64::from(request.close.is_some_and(|close| close.port() == 7301));
+        Ok(Connections { node: 1, closed, connections: vec![connection] })
+    }
+
+    async fn faults(&self, _: Ctx, _: FaultsRequest) -> Result<FaultsReply, KvError> {
+        Err(KvError::Denied { reason: "not enabled".to_owned() })
+    }
+
+    async fn member_faults(&self, _: Ctx, _: MemberFaultsRequest) -> Result<MemberFaults, KvError> {
+        Err(not_simulated())
+    }
+}
+
+impl KvCluster for Node {
+    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
+        let status = self.status(ctx).await.unwrap();
+        Ok(status.roster())
+    }
+
+    async fn learners(&self, _: Ctx) -> Result<Learners, KvError> {
+        if !self.table.lock().has_learner {
+            return Ok(Learners { learners: Vec::new() });
+        }
+        let received = self.count("learners") << 20;
+        let snapshot = SnapshotProgress { written: 9 << 20, size: Some(9 << 20), received, installed: 0 };
+        let learner = Learner {
+            id: 5,
+            address: SLOW.to_owned(),
+            voter: false,
+            answers: true,
+            matched: None,
+            last_log: Some(9),
+            snapshot: Some(snapshot),
+        };
+        Ok(Learners { learners: vec![learner] })
     }
 
     async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
@@ -492,47 +523,18 @@ impl Kv for Node {
         }
     }
 
-    async fn snapshot(&self, _: Ctx) -> Result<SnapshotOffer, KvError> {
-        if let Some(Manner::Refuse(error)) = self.table.lock().manners.get(&self.index) {
-            return Err(error.clone());
-        }
-        let crc = crc32c::crc32c(&SNAPSHOT);
-        Ok(SnapshotOffer { name: "s".to_owned(), size: SNAPSHOT.len() as u64, crc, index: 8, revision: 9 })
+    async fn roster_change(&self, _: Ctx, _: RosterChange) -> Result<Changed, RosterError> {
+        Err(not_simulated().into())
     }
 
-    async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
-        let remaining = &SNAPSHOT[request.offset as usize..];
-        let bytes = Bytes::copy_from_slice(&remaining[..remaining.len().min(300)]);
-        self.meet(&ctx, "snapshot_part", |_| Ok(SnapshotBytes { bytes: bytes.clone() })).await
+    async fn resize(&self, _: Ctx, _: ResizeRequest) -> Result<Resized, ChangeError> {
+        Err(not_simulated().into())
     }
 
-    async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
-        let connection = Connection {
-            address: ctx.address,
-            inbound: true,
-            encrypted: false,
-            idle_ms: 1,
-            rtt_us: 250,
-            serving: 1,
-            calling: 0,
-            bytes_received: 100,
-            bytes_sent: 200,
-        };
-        let closed = u64::from(request.close.is_some_and(|close| close.port() == 7301));
-        Ok(Connections { node: 1, closed, connections: vec![connection] })
+    async fn take_place(&self, _: Ctx, _: JoinRequest) -> Result<JoinReply, ChangeError> {
+        Err(not_simulated().into())
     }
 
-    async fn faults(&self, _: Ctx, _: FaultsRequest) -> Result<FaultsReply, KvError> {
-        Err(KvError::Denied { reason: "not enabled".to_owned() })
-    }
-
-    async fn version(&self, _: Ctx) -> Result<Version, Never> {
-        *self.table.lock().calls.entry((self.index, "version")).or_default() += 1;
-        Ok(Version { version: "0.0.0".to_owned(), protocol: PROTOCOL })
-    }
-}
-
-impl KvSessions for Node {
     async fn sessions(&self, _: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError> {
         let state = self.table.lock();
         let listed = |session: &u64| ListedSession {
@@ -560,27 +562,24 @@ impl KvSessions for Node {
         let left = if matches!(which, EndSessions::One { .. }) { 0 } else { state.sessions.len() as u64 };
         Ok(SessionsEnded { ended, left })
     }
-}
 
-impl KvQuorum for Node {
-    async fn reaches_quorum(&self, _: Ctx) -> Result<bool, Never> {
-        Ok(self.table.lock().reaches_quorum)
-    }
-}
-
-impl KvRoster for Node {
-    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
-        let status = self.status(ctx).await.unwrap();
-        Ok(status.roster())
+    async fn snapshot(&self, _: Ctx) -> Result<SnapshotOffer, KvError> {
+        if let Some(Manner::Refuse(error)) = self.table.lock().manners.get(&self.index) {
+            return Err(error.clone());
+        }
+        let crc = crc32c::crc32c(&SNAPSHOT);
+        Ok(SnapshotOffer { name: "s".to_owned(), size: SNAPSHOT.len() as u64, crc, index: 8, revision: 9 })
     }
 
-    async fn roster_change(&self, _: Ctx, _: RosterChange) -> Result<Changed, RosterError> {
-        Err(not_simulated().into())
+    async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
+        let remaining = &SNAPSHOT[request.offset as usize..];
+        let bytes = Bytes::copy_from_slice(&remaining[..remaining.len().min(300)]);
+        self.meet(&ctx, "snapshot_part", |_| Ok(SnapshotBytes { bytes: bytes.clone() })).await
     }
 }
 
 /// The cluster follows no other.
-impl KvFollow for Node {
+impl KvStandby for Node {
     async fn follow_status(&self, _: Ctx, _: bool) -> Result<FollowStatus, KvError> {
         Ok(FollowStatus::default())
     }
@@ -601,11 +600,9 @@ pub(crate) fn not_simulated() -> KvError {
 /// Returns the services of node `index`, except those that tests replace with their own.
 pub(crate) fn services(table: &Table, index: usize) -> Services {
     kv_services(table.node(index))
-        .merge(kv_store_services(table.node(index)))
-        .merge(kv_sessions_services(table.node(index)))
-        .merge(kv_audit_services(table.node(index)))
-        .merge(kv_roster_services(table.node(index)))
-        .merge(kv_follow_services(table.node(index)))
+        .merge(kv_node_services(table.node(index)))
+        .merge(kv_cluster_services(table.node(index)))
+        .merge(kv_standby_services(table.node(index)))
 }
 
 /// Returns the address of node `index` in a simulated world.
@@ -617,8 +614,7 @@ pub(crate) fn address(index: usize) -> SocketAddr {
 pub(crate) fn start(world: &World, table: &Table, index: usize) {
     let runtime = world.start(index as u64);
     let socket = world.bind(index as u64, address(index));
-    let services = services(table, index).merge(kv_quorum_services(table.node(index)));
-    Peer::builder(runtime).services(services).start_insecure(socket).unwrap();
+    Peer::builder(runtime).services(services(table, index)).start_insecure(socket).unwrap();
 }
 
 /// Creates a world with nodes 1, 2 and 3 that share one table, and a client of all of them with a timeout of

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use kv_client::api::{
-    At, AuditReply, AuditRequest, BackupStatus, ChangesReply, ChangesRequest, CommitAnswer, CommitReply,
-    CommitRequest, Consistency, HistoryReply, Item, KeyRange, KvAudit, KvError, KvPast, KvStore, LeasesReply,
-    LeasesRequest, PastKey, PastPage, PastReply, PastRequest, Performed, Point, ReadReply, ReadRequest,
-    RenewRequest, Renewed, Terms, VersionsReply, VersionsRequest, Wanted, WriteReply,
+    At, AuditReply, AuditRequest, BackupStatus, ChangesReply, ChangesRequest, CloseRequest, CommitAnswer,
+    CommitReply, CommitRequest, CommitWithRequest, Consistency, GetReply, GetRequest, HistoryReply,
+    IncrementAnswer, IncrementRequest, IncrementWithRequest, Item, KeyRange, Kv, KvBackup, KvError,
+    LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, OpenRequest, Opened, PartReply,
+    PartRequest, PastKey, PastPage, PastReply, PastRequest, Performed, Point, RangeReply, RangeRequest,
+    ReadReply, ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply, SpaceRequest, Terms,
+    TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply, WaitRequest, Wanted,
+    WatchReply, WatchRequest, WriteAnswer, WriteReply, WriteRequest,
 };
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
@@ -70,7 +74,54 @@ impl Node {
     }
 }
 
-impl KvStore for Node {
+impl Kv for Node {
+    async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {
+        self.meet(&ctx, "open_session", |state| Ok(state.open(request.nonce))).await
+    }
+
+    async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
+        self.meet(&ctx, "close_session", |state| {
+            state.sessions.remove(&request.session);
+            Ok(())
+        })
+        .await
+    }
+
+    async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
+        self.meet(&ctx, "write", |state| {
+            let reply = state.write(&request)?;
+            Ok(WriteAnswer { reply, leader: state.leader.clone() })
+        })
+        .await
+    }
+
+    async fn commit(&self, ctx: Ctx, request: CommitRequest) -> Result<CommitAnswer, KvError> {
+        self.serve(&ctx, "commit", |state, now| {
+            Ok(CommitAnswer { reply: state.commit(now, &request)?, leader: state.leader.clone() })
+        })
+        .await
+    }
+
+    async fn commit_with(&self, _: Ctx, _: CommitWithRequest) -> Result<CommitAnswer, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn increment(&self, _: Ctx, _: IncrementRequest) -> Result<IncrementAnswer, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn increment_with(&self, _: Ctx, _: IncrementWithRequest) -> Result<IncrementAnswer, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
+        self.meet(&ctx, "resolve", |state| Ok(state.resolve(&request))).await
+    }
+
+    async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
+        self.meet(&ctx, "get", |state| Ok(state.get(&request.key))).await
+    }
+
     async fn read(&self, ctx: Ctx, request: ReadRequest) -> Result<ReadReply, KvError> {
         self.serve(&ctx, "read", |state, _| {
             state.check_read(&request.keys)?;
@@ -80,9 +131,22 @@ impl KvStore for Node {
         .await
     }
 
+    async fn range(&self, _: Ctx, _: RangeRequest) -> Result<RangeReply, KvError> {
+        unreachable!("the client reads ranges with `kv.read`")
+    }
+
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
         let work = |state: &mut State, _| Ok(state.keyspace.versions(state.present(), PAGE, &request));
         self.serve(&ctx, "versions", work).await
+    }
+
+    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
+        let versions = self.versions(ctx, request).await?;
+        Ok(HistoryReply { writers: vec![None; versions.versions.len()], versions })
+    }
+
+    async fn space(&self, _: Ctx, _: SpaceRequest) -> Result<SpaceReply, KvError> {
+        Err(not_simulated())
     }
 
     async fn changes(&self, ctx: Ctx, request: ChangesRequest) -> Result<ChangesReply, KvError> {
@@ -104,11 +168,24 @@ impl KvStore for Node {
         }
     }
 
-    async fn commit(&self, ctx: Ctx, request: CommitRequest) -> Result<CommitAnswer, KvError> {
-        self.serve(&ctx, "commit", |state, now| {
-            Ok(CommitAnswer { reply: state.commit(now, &request)?, leader: state.leader.clone() })
-        })
-        .await
+    async fn changes_part(&self, _: Ctx, _: PartRequest) -> Result<PartReply, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn watch(&self, _: Ctx, _: WatchRequest) -> Result<WatchReply, KvError> {
+        unreachable!("the client watches with `kv.changes`")
+    }
+
+    async fn audit(&self, _: Ctx, _: AuditRequest) -> Result<AuditReply, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn wait(&self, _: Ctx, _: WaitRequest) -> Result<Option<WaitReply>, KvError> {
+        Err(not_simulated())
+    }
+
+    async fn ttl_events(&self, _: Ctx, _: TtlEventsRequest) -> Result<TtlEventsReply, KvError> {
+        Err(not_simulated())
     }
 
     async fn renew(&self, ctx: Ctx, request: RenewRequest) -> Result<Renewed, KvError> {
@@ -119,21 +196,14 @@ impl KvStore for Node {
         let work = |state: &mut State, now| Ok(state.keyspace.leases(now, state.present(), PAGE, &request));
         self.serve(&ctx, "leases", work).await
     }
-}
 
-impl KvAudit for Node {
-    async fn audit(&self, _: Ctx, _: AuditRequest) -> Result<AuditReply, KvError> {
+    async fn lease_keys(&self, _: Ctx, _: LeaseKeysRequest) -> Result<LeaseKeysReply, KvError> {
         Err(not_simulated())
-    }
-
-    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
-        let versions = self.versions(ctx, request).await?;
-        Ok(HistoryReply { writers: vec![None; versions.versions.len()], versions })
     }
 }
 
 /// The node has a history, but no backups.
-impl KvPast for Node {
+impl KvBackup for Node {
     async fn backup_status(&self, _: Ctx) -> Result<Option<BackupStatus>, KvError> {
         Ok(None)
     }

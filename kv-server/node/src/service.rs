@@ -4,7 +4,7 @@
 //! Modules, each of which uses only earlier ones:
 //! - `admit`: limits, rights and the turn of a request, for all methods
 //! - `keys`, `leases`, `watches`, `users`, `cluster`: the work of the methods
-//! - `methods`, `extensions`: entry points, which admit a request and dispatch it
+//! - `methods`: entry points, which admit a request and dispatch it
 //!
 //! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
@@ -13,27 +13,19 @@ use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kv_client_protocol::api::{
-    ChangeError, Changed, CloseRequest, Connections, ConnectionsRequest, FaultsReply, FaultsRequest,
-    GetReply, GetRequest, Health, Hint, Kv, KvError, KvQuorum, MemberChange, OpenRequest, Opened, PROTOCOL,
-    RangeReply, RangeRequest, ResolveRequest, Resolved, SnapshotBytes, SnapshotOffer, SnapshotPart, Status,
-    TraceRequest, Traced, Version, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
-};
-use kv_port::Error;
+use kv_client_protocol::api::{self, Hint, KvError, Status};
 use raft_node::Node;
 use rpc_core::driver::fault::LinkFaults;
 use rpc_core::peer::Peer;
-use rpc_core::rpc::{Ctx, Never};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::SetOnce;
 
+use self::admit::AdmissionState;
 use self::admit::admission::Load;
 use self::admit::operation::Operation;
-use self::admit::origin::WriteId;
-use self::admit::{AdmissionState, requests};
 use self::cluster::{ClusterState, admin};
+use self::keys::KeysState;
 use self::keys::limits::Space;
-use self::keys::{KeysState, read, sessions};
 use self::leases::LeasesState;
 use self::users::{Logins, UsersState};
 use self::watches::{Watches, WatchesState};
@@ -46,7 +38,6 @@ use crate::replica::{readiness, refusal};
 
 pub(crate) mod admit;
 pub(crate) mod cluster;
-mod extensions;
 pub(crate) mod keys;
 mod leases;
 mod methods;
@@ -258,108 +249,6 @@ impl Running {
     }
 }
 
-impl Kv for Service {
-    async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {
-        Ok(self.open_session_for((&ctx).into(), request).await?)
-    }
-
-    async fn close_session(&self, ctx: Ctx, request: CloseRequest) -> Result<(), KvError> {
-        let admitted = self.admit(&ctx, Operation::CloseSession).await?;
-        let running = admitted.running;
-        let owned = self.keys.owners.check_request(&admitted, request.session).await;
-        let work = async {
-            owned?;
-            Ok::<_, Error>(sessions::close_session(&self.runtime, &self.keys, running, request).await?)
-        };
-        admitted.serve(work).await
-    }
-
-    async fn write(&self, ctx: Ctx, request: WriteRequest) -> Result<WriteAnswer, KvError> {
-        let WriteRequest { cluster, session, sequence, floor, op } = request;
-        Ok(self.write_for((&ctx).into(), &WriteId { cluster, session, sequence, floor }, op).await?)
-    }
-
-    async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
-        Ok(self.resolve_for((&ctx).into(), request).await?)
-    }
-
-    async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Get(&request.key)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::get(running, request.clone(), deadline);
-        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
-    }
-
-    async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let load = Load::of_read(&request.keys);
-        let read =
-            move || read_aside(&self.workers, load, read::range(running.clone(), request.clone(), deadline));
-        admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
-    }
-
-    async fn watch(&self, ctx: Ctx, request: WatchRequest) -> Result<WatchReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Watch(&request.keys)).await?;
-        let watches = self.watches(admitted.running);
-        Ok(watches.serve_changes((&ctx).into(), admitted, request.into_changes()).await?.into_watch())
-    }
-
-    async fn status(&self, _ctx: Ctx) -> Result<Status, Never> {
-        Ok(self.full_status(self.running.wait().await))
-    }
-
-    async fn trace(&self, _ctx: Ctx, request: TraceRequest) -> Result<Traced, Never> {
-        Ok(admin::trace(&self.runtime, self.running.wait().await, request.trace))
-    }
-
-    async fn health_local(&self, _ctx: Ctx) -> Result<Health, Never> {
-        Ok(admin::health_local(&self.admission, self.running.wait().await))
-    }
-
-    async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
-        let changed = self.change_members_for((&ctx).into(), change).await;
-        changed.unwrap_or_else(|error| Err(ChangeError::Refused(error.into())))
-    }
-
-    async fn snapshot(&self, ctx: Ctx) -> Result<SnapshotOffer, KvError> {
-        let admitted = self.admit(&ctx, Operation::Snapshot).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        admitted.serve(admin::snapshot(running, deadline)).await
-    }
-
-    async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
-        let admitted = self.admit(&ctx, Operation::SnapshotPart).await?;
-        let running = admitted.running;
-        admitted.serve(admin::snapshot_part(running, request)).await
-    }
-
-    async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
-        let admitted = self.admit(&ctx, Operation::Connections).await?;
-        let (running, now) = (admitted.running, self.runtime.now());
-        admitted.serve(async { Ok::<_, Error>(admin::connections(running, request, now)) }).await
-    }
-
-    async fn faults(&self, ctx: Ctx, request: FaultsRequest) -> Result<FaultsReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Faults).await?;
-        admitted.serve(admin::faults(self.cluster.faults.as_ref(), request)).await
-    }
-
-    async fn version(&self, _ctx: Ctx) -> Result<Version, Never> {
-        Ok(Version { version: version(), protocol: PROTOCOL })
-    }
-}
-
-impl KvQuorum for Service {
-    async fn reaches_quorum(&self, ctx: Ctx) -> Result<bool, Never> {
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        match self.running.get() {
-            Some(running) => Ok(running.node.is_led(deadline).await),
-            None => Ok(false),
-        }
-    }
-}
-
 /// Returns the version of this server.
 fn version() -> String {
     rpc_core::plant::version(env!("CARGO_PKG_VERSION")).to_owned()
@@ -367,22 +256,12 @@ fn version() -> String {
 
 /// Returns the methods of `service` for a peer.
 pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
-    kv_client_protocol::api::kv_services(Arc::clone(service))
-        .merge(kv_client_protocol::api::kv_audit_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_auth_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_follow_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_http_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_keys_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_learners_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_extensions_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_lease_keys_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_past_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_quorum_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_roster_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_sessions_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_size_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_store_services(Arc::clone(service)))
-        .merge(kv_client_protocol::api::kv_terms_services(Arc::clone(service)))
+    api::kv_services(Arc::clone(service))
+        .merge(api::kv_auth_services(Arc::clone(service)))
+        .merge(api::kv_node_services(Arc::clone(service)))
+        .merge(api::kv_cluster_services(Arc::clone(service)))
+        .merge(api::kv_backup_services(Arc::clone(service)))
+        .merge(api::kv_standby_services(Arc::clone(service)))
         .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
         .merge(crate::follow::members::standby_member_services(Arc::clone(service)))
 }

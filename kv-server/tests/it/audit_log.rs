@@ -106,7 +106,7 @@ fn snapshots_and_changes_of_the_members_are_logged_unless_they_are_refused() {
     on_cluster(3, 3, async |cluster: Cluster| {
         let leader = cluster.leader(&ALL).await;
         let log = Log::of(&cluster, leader);
-        let node = cluster.at(leader);
+        let node = cluster.admin_at(leader);
         node.snapshot().timeout(CALL).await.unwrap();
         node.member_change(MemberChange::Remove { id: 9 }).timeout(CALL).await.unwrap_err();
         node.member_change(MemberChange::Remove { id: others(leader)[0] }).timeout(CALL).await.unwrap();
@@ -137,7 +137,7 @@ fn a_leader_with_a_blocked_log_is_unhealthy_and_clients_write_through_another_no
         assert_eq!(log.events.lock().unwrap().len(), 1);
         assert_eq!(others.iter().map(|log| log.events.lock().unwrap().len()).sum::<usize>(), 3);
         assert_eq!(cluster.get(leader, "a").await, Some(key("3")));
-        assert!(!cluster.at(leader).health_local().timeout(CALL).await.unwrap().healthy);
+        assert!(!cluster.node_at(leader).health_local().timeout(CALL).await.unwrap().healthy);
         assert!(cluster.port(leader).disk_stall().unwrap().contains("audit file"));
     });
 }

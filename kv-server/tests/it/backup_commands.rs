@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kv_client::api::KvPastClient;
+use kv_client::api::KvBackupClient;
 use tokio::process::Command;
 
 use crate::support::process::{Client, address, bytes, free_ports, kv_server, single};
@@ -26,7 +26,7 @@ async fn a_killed_node_is_restored_from_a_folder_as_a_cluster_of_three() {
     let folder = folder.path();
     assert!(kv_server(&["keygen", "--out"]).arg(folder.join("key")).status().await.unwrap().success());
     let mut node = with_backups(single(port, &folder.join("old")), folder).spawn().unwrap();
-    let past: KvPastClient = client.library(&[port]).service(address(port));
+    let past: KvBackupClient = client.library(&[port]).service(address(port));
     let backed_up = async |revision| {
         let has_it = async || past.backup_status().await.ok()??.revision.filter(|it| *it >= revision);
         client.eventually("a backup", has_it).await

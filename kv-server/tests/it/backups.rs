@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_backup::{ArtifactWriter, Heading, Keep, Kind, Memory, Position, Record, Until, prove};
-use kv_client::api::{KvPastClient, PastReply, PastRequest, Point};
+use kv_client::api::{KvBackupClient, PastReply, PastRequest, Point};
 use kv_port::{Node as _, RequestContext};
 use kv_server::backup::Schedule;
 use raft_node::machine::HistoryLimits;
@@ -81,7 +81,7 @@ fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
         }
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         let (client, clock) = (site.client(), &cluster.clock);
-        let node = KvPastClient::new(cluster.client.remote(address(2)));
+        let node = KvBackupClient::new(cluster.client.remote(address(2)));
         let ask = async |point| loop {
             let request = PastRequest { prefix: key("app/"), point, from: Bytes::new() };
             match node.past_keys(request).timeout(CALL).await.unwrap() {

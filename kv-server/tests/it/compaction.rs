@@ -6,7 +6,7 @@ use bytes::Bytes;
 use kv_backup::{Until, prove};
 use kv_client::Refusal;
 use kv_client::api::{
-    At, ChangesRequest, CommitReply, CommitRequest, KeyRange, KvError, KvPastClient, KvStoreClient, Opened,
+    At, ChangesRequest, CommitReply, CommitRequest, KeyRange, KvBackupClient, KvClient, KvError, Opened,
     Operation, OperationResult, PastReply, PastRequest, Point, Transaction, VersionsRequest,
 };
 use kv_port::history::Compaction;
@@ -25,8 +25,8 @@ async fn compact(cluster: &Cluster, node: u64, revision: u64) {
     assert!(matches!(done, Ok(Compaction::Done { .. })), "{done:?}");
 }
 
-fn store(cluster: &Cluster, node: u64) -> KvStoreClient {
-    KvStoreClient::new(cluster.client.remote(address(node)))
+fn store(cluster: &Cluster, node: u64) -> KvClient {
+    KvClient::new(cluster.client.remote(address(node)))
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn no_node_serves_a_compacted_value() {
         let request =
             PastRequest { prefix: Bytes::new(), from: Bytes::new(), point: Point::Revision(secret) };
         let past =
-            KvPastClient::new(cluster.client.remote(address(1))).past_keys(request).timeout(CALL).await;
+            KvBackupClient::new(cluster.client.remote(address(1))).past_keys(request).timeout(CALL).await;
         assert!(matches!(past, Ok(PastReply::Unreachable(_))), "{past:?}");
     });
 }

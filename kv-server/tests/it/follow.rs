@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_backup::{Archive, Catalogue, Keep, Keys, Memory, Series, Until, prove};
 use kv_client::api::{
-    At, FollowOrder, FollowPhase, KeyRange, KvError, KvFollowClient, KvPastClient, Operation, PastReply,
+    At, FollowOrder, FollowPhase, KeyRange, KvBackupClient, KvError, KvStandbyClient, Operation, PastReply,
     PastRequest, Point, SourceConfig, SourceKind, Standby,
 };
 use kv_client::{Outcome, Refusal};
@@ -285,7 +285,7 @@ fn no_disk_has_the_password_of_the_source_and_its_key_goes_with_the_switch() {
             .unwrap();
         standby.cluster.crash(absent);
         let running: Vec<u64> = standby.nodes.into_iter().filter(|node| *node != absent).collect();
-        let leader: KvFollowClient = standby.client.service(address(standby.cluster.leader(&running).await));
+        let leader: KvStandbyClient = standby.client.service(address(standby.cluster.leader(&running).await));
         let start = FollowOrder::Start { source: Box::new(config), replace: false };
         leader.follow_order(start).timeout(DEADLINE).await.unwrap();
 
@@ -342,7 +342,7 @@ fn the_backups_of_a_history_that_was_given_up_are_not_looked_into() {
         standby.start(&source, true).await.unwrap();
         standby.state().await;
 
-        let node: KvPastClient =
+        let node: KvBackupClient =
             standby.client.service(address(standby.cluster.leader(&standby.nodes).await));
         let request = PastRequest { prefix: key("k"), point: Point::Revision(own), from: Bytes::new() };
         let ask =

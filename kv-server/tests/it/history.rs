@@ -65,7 +65,7 @@ fn the_history_has_the_budget_that_every_member_can_afford_unless_its_size_is_se
 }
 
 async fn change(cluster: &Cluster, change: MemberChange) {
-    let attempt = async || cluster.at(2).member_change(change.clone()).timeout(CALL).await.ok();
+    let attempt = async || cluster.admin_at(2).member_change(change.clone()).timeout(CALL).await.ok();
     cluster.eventually("a change of the members", attempt).await;
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, Caller, CommitRequest, Condition, Consistency, Increment, IncrementRequest,
-    IncrementWithRequest, Increments, KeyRange, KvExtensionsClient, LeasesRequest, Operation,
-    OperationResult, Transaction, Wanted,
+    IncrementWithRequest, Increments, KeyRange, KvClient, LeasesRequest, Operation, OperationResult,
+    Transaction, Wanted,
 };
 use kv_client::{Client, CommitOutcome, Reason, WriteError};
 use raft_node::machine::HistoryLimits;
@@ -77,7 +77,7 @@ fn a_retry_at_any_node_gets_the_first_answer() {
             increments: vec![(key("n"), 7)],
         };
         for node in ALL {
-            let node = KvExtensionsClient::new(peer.remote(address(node)));
+            let node = KvClient::new(peer.remote(address(node)));
             assert_eq!(node.increment(request.clone()).await.unwrap().values, [7]);
             client.increment("n", 100).await.unwrap();
         }
@@ -240,7 +240,7 @@ fn the_largest_transaction_takes_large_sums_and_applies_once() {
             increments: increments.into_iter().map(|it| it.max(LARGE + 15).ttl(WINDOW)).collect(),
         };
         for node in ALL {
-            let node = KvExtensionsClient::new(peer.remote(address(node)));
+            let node = KvClient::new(peer.remote(address(node)));
             let answer = node.increment_with(request.clone()).await.unwrap();
             assert_eq!(answer.values, Vec::from_iter(LARGE..LARGE + 16));
             let results = CommitOutcome::from(answer.answer.reply).committed().unwrap().branch.results;
@@ -254,7 +254,7 @@ fn the_largest_transaction_takes_large_sums_and_applies_once() {
             cluster.server(node).limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
         }
         cluster.clock.sleep(Duration::from_secs(30)).await;
-        let late = KvExtensionsClient::new(peer.remote(address(1))).increment_with(request).await.unwrap();
+        let late = KvClient::new(peer.remote(address(1))).increment_with(request).await.unwrap();
         let results = CommitOutcome::from(late.answer.reply).committed().unwrap().branch.results;
         assert_eq!(results[96..], vec![OperationResult::Compacted; 16]);
         assert!(late.values.is_empty());

@@ -48,6 +48,6 @@ async fn a_node_follows_its_key_file_and_keeps_its_keys_if_that_is_broken() {
     assert_ne!(new_id, old_id);
     assert!(!old.line_with(&mut log, new_id.trim()).await.contains(old_id.trim()));
     assert_eq!(process::Client::with_key(&file).get(port, "k").await, Some(key("3")));
-    assert!(old.at(port).version().timeout(SECOND / 2).await.is_err());
+    assert!(old.node_at(port).version().timeout(SECOND / 2).await.is_err());
     old.stop("TERM", &mut node).await;
 }

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use kv_client::Changes;
 use kv_client::api::{
-    Access, AuthError, Caller, KeyRange, KvExtensionsClient, Operation, TraceRequest, Transaction, Wanted,
+    Access, AuthError, Caller, KeyRange, KvNodeClient, Operation, TraceRequest, Transaction, Wanted,
 };
 use kv_port::{Node as _, RequestContext};
 
@@ -71,12 +71,12 @@ fn a_trace_tells_the_own_disk_from_the_wait_for_a_majority() {
         let write = session.request(1, put("k", "v"));
         cluster.at(others(leader)[0]).write(write).trace(7).timeout(CALL).await.unwrap();
 
-        let node = KvExtensionsClient::new(cluster.client.remote(address(leader)));
+        let node = KvNodeClient::new(cluster.client.remote(address(leader)));
         let splits = node.trace_splits(TraceRequest { trace: 7 }).timeout(CALL).await.unwrap().splits;
         let [split] = splits[..] else { panic!("{splits:?}") };
         assert!((10_000..25_000).contains(&split.append_us), "{split:?}");
         assert!(split.majority_us > 50_000 && split.apply_us < 5_000, "{split:?}");
-        let traced = cluster.at(leader).trace(TraceRequest { trace: 7 }).timeout(CALL).await.unwrap();
+        let traced = cluster.node_at(leader).trace(TraceRequest { trace: 7 }).timeout(CALL).await.unwrap();
         assert_eq!(traced.spans[0].call, split.call);
     });
 }

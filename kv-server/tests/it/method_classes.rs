@@ -1,6 +1,6 @@
 //! Connections that are kept for members and operators.
 
-use kv_client::api::{KvClient, KvLeaseKeysClient, KvPastClient, KvTermsClient};
+use kv_client::api::{KvBackupClient, KvClient, KvNodeClient};
 use kv_server::server::ServerConfig;
 use kv_server::server::method_class::MethodClass;
 use rpc_core::rpc::Never;
@@ -30,11 +30,11 @@ fn above_the_limit_of_connections_operators_are_served_and_clients_are_not() {
         let (_, latecomer) = cluster.connect(9_001, Security::insecure());
         let node = latecomer.remote(address(1));
 
-        KvClient::new(node.clone()).version().once().await.unwrap();
+        KvNodeClient::new(node.clone()).version().once().await.unwrap();
         for answer in [
-            format!("{:?}", KvTermsClient::new(node.clone()).commit_with(sample()).once().await),
-            format!("{:?}", KvLeaseKeysClient::new(node.clone()).lease_keys(sample()).once().await),
-            format!("{:?}", KvPastClient::new(node.clone()).past_keys(sample()).once().await),
+            format!("{:?}", KvClient::new(node.clone()).commit_with(sample()).once().await),
+            format!("{:?}", KvClient::new(node.clone()).lease_keys(sample()).once().await),
+            format!("{:?}", KvBackupClient::new(node.clone()).past_keys(sample()).once().await),
         ] {
             assert!(answer.contains("as many connections as allowed"), "{answer}");
         }

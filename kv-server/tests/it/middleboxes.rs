@@ -73,11 +73,11 @@ fn a_link_fault_holds_on_the_return_path() {
         let policy = LinkPolicy { cut: true, ..LinkPolicy::default() };
         let cut = LinkFault { direction: Direction::Outgoing, remote: address(follower), policy };
         let request = FaultsRequest { set: vec![cut], ..FaultsRequest::default() };
-        cluster.at(leader).faults(request).timeout(CALL).await.unwrap();
+        cluster.node_at(leader).faults(request).timeout(CALL).await.unwrap();
         cluster.eventually("the cut", async || (!is_ready(&cluster, follower)).then_some(())).await;
 
         let heal = FaultsRequest { heal: true, ..FaultsRequest::default() };
-        cluster.at(leader).faults(heal).timeout(CALL).await.unwrap();
+        cluster.node_at(leader).faults(heal).timeout(CALL).await.unwrap();
         cluster.eventually("the follower", async || is_ready(&cluster, follower).then_some(())).await;
     });
 }

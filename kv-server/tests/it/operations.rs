@@ -303,7 +303,7 @@ async fn the_sessions_of_a_node_are_listed_and_one_is_closed() {
     let other = Client::start();
     other.put(port, "k", "v").await;
     let list = async |close| {
-        client.at(port).connections(kv_client::api::ConnectionsRequest { close }).await.unwrap()
+        client.node_at(port).connections(kv_client::api::ConnectionsRequest { close }).await.unwrap()
     };
     let listed = list(None).await;
     assert_eq!((listed.node, listed.closed, listed.connections.len()), (1, 0, 2), "{listed:?}");

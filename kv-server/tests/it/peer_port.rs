@@ -6,7 +6,7 @@ pub(crate) mod sample;
 use std::collections::BTreeMap;
 
 use kv_client::api::{
-    self, Access, AuthChange, Credentials, FollowOrder, KvFollowClient, ROOT, SourceConfig, SourceKind,
+    self, Access, AuthChange, Credentials, FollowOrder, KvStandbyClient, ROOT, SourceConfig, SourceKind,
 };
 use kv_port::source::{Pair, SourceError};
 use rpc_core::rpc::Never;
@@ -54,7 +54,7 @@ async fn order(
     order: FollowOrder,
     login: Option<(&str, &str)>,
 ) -> Result<(), String> {
-    let mut call = KvFollowClient::new(cluster.client.remote(address(node))).follow_order(order);
+    let mut call = KvStandbyClient::new(cluster.client.remote(address(node))).follow_order(order);
     if let Some((name, password)) = login {
         call = Credentials { name: name.to_owned(), password: password.to_owned() }.add_to(call);
     }
@@ -84,27 +84,22 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
             )*)*};
         }
         call! {
-            KvClient: open_session close_session write resolve get range watch member_change snapshot_part;
-            KvClient: connections faults;
-            KvAuditClient: audit history;
+            KvClient: open_session close_session write commit commit_with increment increment_with resolve;
+            KvClient: get read range versions history space changes changes_part watch audit wait ttl_events;
+            KvClient: renew leases lease_keys;
             KvAuthClient: auth auth_change authenticate;
-            KvExtensionsClient: changes_part increment increment_with member_faults space ttl_events wait;
-            KvFollowClient: follow_order follow_inspect;
-            KvLeaseKeysClient: lease_keys;
-            KvPastClient: past_keys;
-            KvRosterClient: roster_change;
-            KvSessionsClient: sessions end_sessions;
-            KvSizeClient: resize take_place;
-            KvStoreClient: read versions changes commit renew leases;
-            KvTermsClient: commit_with;
+            KvNodeClient: connections faults member_faults;
+            KvClusterClient: member_change roster_change resize take_place sessions end_sessions snapshot_part;
+            KvBackupClient: past_keys;
+            KvStandbyClient: follow_order follow_inspect;
         }
         errors.insert(
             "kv.snapshot",
-            format!("{:?}", api::KvClient::new(remote.clone()).snapshot().await.err()),
+            format!("{:?}", api::KvClusterClient::new(remote.clone()).snapshot().await.err()),
         );
-        let asked = api::KvExtensionsClient::new(remote.clone()).last_minute().await;
+        let asked = api::KvNodeClient::new(remote.clone()).last_minute().await;
         errors.insert("kv.last_minute", format!("{:?}", asked.err()));
-        let asked = api::KvExtensionsClient::new(remote.clone()).quotas().await;
+        let asked = api::KvNodeClient::new(remote.clone()).quotas().await;
         errors.insert("kv.quotas", format!("{:?}", asked.err()));
         let asked = remote.call::<_, (), SourceError>("source.ask", &(sample::<Pair>(), "Head")).await;
         errors.insert("source.ask", format!("{asked:?}"));

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, AuthChange, AuthError, AuthQuestion, Caller, Consistency, Credentials, EndSessions,
-    KeyRange, KvError, KvSessionsClient, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
+    KeyRange, KvClusterClient, KvError, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
     SEQUENCE_WINDOW, Terms, Transaction, Wanted, WriteReply,
 };
 use kv_port::{Commit, Credential, Error, MemberError, Node, RequestContext, WriteError};
@@ -133,7 +133,7 @@ fn a_session_that_has_ended_is_replaced_and_the_last_one_is_closed() {
         let sessions = async || cluster.status(leader).await.unwrap().sessions;
         write(&port, "a").await;
         cluster.clock.sleep(SECOND).await;
-        let admin = KvSessionsClient::new(cluster.client.remote(address(leader)));
+        let admin = KvClusterClient::new(cluster.client.remote(address(leader)));
         admin.end_sessions(EndSessions::Unused { for_ms: 0 }).timeout(CALL).await.unwrap();
         assert_eq!(sessions().await, 0);
         write(&port, "b").await;

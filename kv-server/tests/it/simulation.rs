@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Age, CloseRequest, Consistency, Entry, Expect, FaultsRequest, KeyChange, KeyRange, KvError,
-    KvQuorumClient, LinkFault, MemberChange, OpenRequest, PAGE_SIZE_FULL, RangeRequest, Resolved,
-    TraceRequest, TraceStep, Txn, Unknowable, WatchReply, WatchRequest, WriteOp, WriteReply,
+    Age, CloseRequest, Consistency, Entry, Expect, FaultsRequest, KeyChange, KeyRange, KvError, KvNodeClient,
+    LinkFault, MemberChange, OpenRequest, PAGE_SIZE_FULL, RangeRequest, Resolved, TraceRequest, TraceStep,
+    Txn, Unknowable, WatchReply, WatchRequest, WriteOp, WriteReply,
 };
 use raft_node::disk::RESERVE_MAX;
 use raft_node::spans::SPANS_MAX;
@@ -169,7 +169,7 @@ fn a_node_tells_whether_it_reaches_a_quorum() {
         let leader = cluster.leader(&ALL).await;
         let others = others(leader);
         let reaches = async |node| {
-            let node = KvQuorumClient::new(cluster.client.remote(address(node)));
+            let node = KvNodeClient::new(cluster.client.remote(address(node)));
             node.reaches_quorum().timeout(Duration::from_millis(500)).once().await.unwrap()
         };
         for node in ALL {
@@ -354,7 +354,7 @@ fn a_busy_node_says_so_before_any_work() {
 #[test]
 fn link_faults_are_denied_unless_enabled() {
     on_cluster(24, 1, async |cluster: Cluster| {
-        let refused = cluster.at(1).faults(FaultsRequest::default()).timeout(CALL).await;
+        let refused = cluster.node_at(1).faults(FaultsRequest::default()).timeout(CALL).await;
         assert!(matches!(refused, Err(CallError::Method(KvError::Denied { .. }))), "{refused:?}");
         assert!(!cluster.status(1).await.unwrap().faults_enabled);
     });
@@ -377,12 +377,12 @@ fn link_faults_cut_a_node_off_and_heal() {
                 })
             });
             let request = FaultsRequest { seed: Some(1), heal: false, set: set.collect() };
-            let reply = cluster.at(leader).faults(request).timeout(CALL).await.unwrap();
+            let reply = cluster.node_at(leader).faults(request).timeout(CALL).await.unwrap();
             assert_eq!(reply.links.len(), 4);
             assert!(cluster.status(leader).await.unwrap().faults_enabled);
             cluster.leader(&others(leader)).await;
             let heal = FaultsRequest { heal: true, ..FaultsRequest::default() };
-            let reply = cluster.at(leader).faults(heal).timeout(CALL).await.unwrap();
+            let reply = cluster.node_at(leader).faults(heal).timeout(CALL).await.unwrap();
             assert!(reply.links.is_empty() && reply.hits.cut > 0, "{reply:?}");
             cluster.leader(&ALL).await;
         },
@@ -396,7 +396,7 @@ fn a_traced_write_is_remembered_at_each_step_of_its_way() {
         let asked = others(leader)[0];
         let session = cluster.session(asked).await;
         let traced = async |node| {
-            let traced = cluster.at(node).trace(TraceRequest { trace: 7 }).timeout(CALL).await.unwrap();
+            let traced = cluster.node_at(node).trace(TraceRequest { trace: 7 }).timeout(CALL).await.unwrap();
             assert_eq!(traced.node, node);
             traced.spans
         };
@@ -439,7 +439,7 @@ fn a_node_remembers_the_latest_steps_only() {
             }
         }
         let count = async |trace| {
-            let traced = cluster.at(1).trace(TraceRequest { trace }).timeout(CALL).await.unwrap();
+            let traced = cluster.node_at(1).trace(TraceRequest { trace }).timeout(CALL).await.unwrap();
             traced.spans.len()
         };
         assert_eq!((count(8).await, count(9).await), (SPANS_MAX / 2 - 1, SPANS_MAX / 2 + 1));
@@ -481,7 +481,7 @@ fn a_wiped_node_is_refused_until_it_is_replaced() {
         // Right after the crash, the leader still considers the old member alive.
         let replaced = cluster
             .eventually("a replacement", async || {
-                cluster.at(leader).member_change(request.clone()).timeout(CALL).await.ok()
+                cluster.admin_at(leader).member_change(request.clone()).timeout(CALL).await.ok()
             })
             .await;
         assert!(!ALL.contains(&replaced.id), "an id is never used again");
@@ -502,13 +502,13 @@ fn a_failed_disk_is_fatal_for_its_node_only() {
     on_cluster(28, 3, async |cluster: Cluster| {
         let (leader, session) = cluster.session_of_leader().await;
         let failing = others(leader)[0];
-        assert!(cluster.at(failing).health_local().timeout(CALL).await.unwrap().healthy);
+        assert!(cluster.node_at(failing).health_local().timeout(CALL).await.unwrap().healthy);
         cluster.fail_disk(failing);
         let reply = session.write(leader, 1, put("k", "v")).await;
         assert!(matches!(reply, WriteReply::Committed { .. }));
         let reason = cluster.clock.timeout(CALL, cluster.server(failing).fatal()).await;
         assert!(!reason.unwrap().is_empty());
-        let health = cluster.at(failing).health_local().timeout(CALL).await.unwrap();
+        let health = cluster.node_at(failing).health_local().timeout(CALL).await.unwrap();
         assert!(!health.healthy && health.reason.is_some(), "{health:?}");
         assert!(cluster.server(failing).shutdown(CALL).await.is_err(), "its exit code must not be 0");
         session.write(leader, 2, put("k", "goes on")).await;

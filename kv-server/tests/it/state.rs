@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, Branch, ChangesRequest, CommitRequest, Condition, Consistency, Item, KeyRange, KvError,
-    KvStoreClient, LeasesRequest, Opened, Operation, OperationResult, Performed, Relation, Resolved, Terms,
-    Test, Transaction, VersionsRequest, WriteReply,
+    At, Attach, Branch, ChangesRequest, CommitRequest, Condition, Consistency, Item, KeyRange, KvClient,
+    KvError, LeasesRequest, Opened, Operation, OperationResult, Performed, Relation, Resolved, Terms, Test,
+    Transaction, VersionsRequest, WriteReply,
 };
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal};
 use kv_port::history::Compaction;
@@ -20,7 +20,7 @@ use crate::support::state::{at, commit, put, read, ready};
 
 /// Returns the keys and values that one node has at a revision.
 async fn listed(cluster: &Cluster, node: u64, revision: u64) -> Result<Vec<(Bytes, Bytes)>, KvError> {
-    let node = KvStoreClient::new(cluster.client.remote(address(node)));
+    let node = KvClient::new(cluster.client.remote(address(node)));
     match node.read(read(KeyRange::default(), at(revision))).timeout(Duration::from_secs(5)).await {
         Ok(reply) => Ok(reply.items.into_iter().map(|it| (it.key, it.value.unwrap_or_default())).collect()),
         Err(CallError::Method(error)) => Err(error),
@@ -48,7 +48,7 @@ fn changes_of_a_transaction_have_the_order_of_its_operations() {
                 }
                 let (keys, after) = (KeyRange::default(), At { cluster: None, revision: before });
                 let request = ChangesRequest { keys, after, wait_ms: 5_000, previous: false };
-                let node = KvStoreClient::new(cluster.client.remote(address(node)));
+                let node = KvClient::new(cluster.client.remote(address(node)));
                 let told = node.changes(request).timeout(CALL).await.unwrap().changes;
                 let told: Vec<_> = told.into_iter().map(|change| (change.revision, change.key)).collect();
                 assert_eq!(told, names.map(|name| (revision, key(name))));
@@ -298,7 +298,7 @@ fn a_node_without_the_state_names_no_members_that_would_be_too_old() {
         cluster.wipe(3);
         cluster.isolate(3);
         cluster.start(3).await;
-        let node = KvStoreClient::new(cluster.client.remote(address(3)));
+        let node = KvClient::new(cluster.client.remote(address(3)));
         let request = VersionsRequest { key: key("k"), before: None, limit: 1 };
         let refused = node.versions(request).timeout(CALL).once().await;
         let is_elsewhere = matches!(refused, Err(CallError::Method(KvError::NotMember { .. })));
@@ -354,7 +354,7 @@ fn a_resolved_transaction_tells_whether_a_changed_key_existed() {
     on_cluster(35, 3, async |cluster: Cluster| {
         ready(&cluster).await;
         let session = cluster.session(1).await;
-        let store = KvStoreClient::new(cluster.client.remote(address(1)));
+        let store = KvClient::new(cluster.client.remote(address(1)));
         let nested = Operation::Nested(Transaction::default().then(Operation::put("b", "1")));
         let operations = [
             (Operation::put("a", "1"), false),

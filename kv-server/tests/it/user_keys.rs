@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Access, At, AuthChange, AuthError, Caller, KeyRange, KvError, ROOT, Resolved, VersionsRequest, WriteOp,
-    WriteReply, WriteRequest,
+    Access, At, AuthChange, AuthError, Caller, KeyRange, KvClient, KvError, ROOT, Resolved, VersionsRequest,
+    WriteOp, WriteReply, WriteRequest,
 };
 use kv_client::{Client, Outcome, Reason, Refusal, UserKey};
 use kv_server::server::ServerConfig;
@@ -73,7 +73,7 @@ fn a_user_has_its_rights_and_sessions_and_no_others() {
             let (cluster_id, session) = (token.cluster, token.session);
             let op = WriteOp::Put { key: key("a"), value: key("3") };
             let request = WriteRequest { cluster: cluster_id, session, sequence: 900, floor: 1, op };
-            let answer = alice.node(address(1)).write(request).timeout(CALL).once().await;
+            let answer = alice.service::<KvClient>(address(1)).write(request).timeout(CALL).once().await;
             let Err(CallError::Method(error)) = answer else { panic!("{answer:?}") };
             assert_eq!(error.auth_error(), Some(AuthError::PermissionDenied));
             // It is open all the same.

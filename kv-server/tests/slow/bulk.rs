@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, KeyRange, KvError, KvExtensionsClient, KvStoreClient,
-    Operation, OperationResult, PartRequest, Transaction, WatchRequest,
+    At, Attach, CHANGED_KEYS_MAX, ChangesRequest, KeyRange, KvClient, KvError, Operation, OperationResult,
+    PartRequest, Transaction, WatchRequest,
 };
 use kv_server::server::ServerConfig;
 use raft_node::config::LogRetention;
@@ -24,7 +24,7 @@ fn delete_many() -> Transaction {
 async fn changed(cluster: &Cluster, keys: KeyRange, after: u64) -> Result<Vec<Bytes>, KvError> {
     let request =
         ChangesRequest { keys, after: At { cluster: None, revision: after }, wait_ms: 0, previous: true };
-    match KvStoreClient::new(cluster.client.remote(address(1))).changes(request).timeout(CALL).await {
+    match KvClient::new(cluster.client.remote(address(1))).changes(request).timeout(CALL).await {
         Ok(reply) => Ok(reply.changes.into_iter().map(|change| change.key).collect()),
         Err(CallError::Method(error)) => Err(error),
         Err(error) => panic!("{error}"),
@@ -63,7 +63,7 @@ fn a_watch_continues_within_a_large_revision_at_another_node() {
             let mut request = PartRequest { keys, after, offset: 0, previous: false };
             let mut reported = Vec::new();
             for node in ALL.into_iter().cycle() {
-                let node = KvExtensionsClient::new(cluster.client.remote(address(node)));
+                let node = KvClient::new(cluster.client.remote(address(node)));
                 let part = node.changes_part(request.clone()).timeout(CALL).await.unwrap();
                 assert!(part.changes.len() <= CHANGED_KEYS_MAX);
                 reported.extend(part.changes.into_iter().map(|change| change.key));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     Age, At, Attach, AuthChange, AuthQuestion, FollowOrder, FollowPhase, Following, InspectRequest, KeyRange,
-    KvError, KvPastClient, Operation, PastReply, PastRequest, Point, RenewRequest, Standby, VALUE_SIZE_MAX,
+    KvBackupClient, KvError, Operation, PastReply, PastRequest, Point, RenewRequest, Standby, VALUE_SIZE_MAX,
 };
 use kv_client::{Client, Outcome, Refusal};
 use rpc_core::security::Security;
@@ -316,7 +316,7 @@ fn a_time_is_not_looked_up_among_revisions_that_arrived_late() {
         clock.sleep(Duration::from_secs(5)).await;
         standby.put("c", "1").await;
 
-        let node: KvPastClient = standby.client.service(address(standby.cluster.leader(&STANDBY).await));
+        let node: KvBackupClient = standby.client.service(address(standby.cluster.leader(&STANDBY).await));
         let ask = async |time_ms| {
             let request =
                 PastRequest { prefix: Bytes::new(), point: Point::TimeMs(time_ms), from: Bytes::new() };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join, join_all, join3};
 use kv_client::Client;
-use kv_client::api::{Access, At, AuthChange, KeyRange, KvKeysClient, WriteReply};
+use kv_client::api::{Access, At, AuthChange, KeyRange, KvNodeClient, WriteReply};
 use kv_port::{Node, RequestContext};
 use rpc_core::peer::Peer;
 use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, Security, SharedKey};
@@ -77,7 +77,7 @@ async fn use_port(cluster: &Cluster, node: u64, is_over: &AtomicBool) {
 /// Waits until no client of `nodes` depends on the old key, as `kv-client key wait` does.
 async fn wait_for_clients(cluster: &Cluster, operator: &Peer, nodes: &[u64]) {
     for node in nodes {
-        let keys = KvKeysClient::new(operator.remote(address(*node)));
+        let keys = KvNodeClient::new(operator.remote(address(*node)));
         let is_ready = async || {
             let used = keys.key_use().timeout(CALL).await.unwrap();
             (used.keys.len() == 2 && used.old_count == 0).then_some(())

@@ -16,7 +16,7 @@ fn a_leader_that_is_cut_off_confirms_no_change_and_the_library_goes_elsewhere() 
         let successor = cluster.leader(&[2, 3]).await;
 
         for target in ALL {
-            let answer = cluster.at(1).member_change(lead(target)).await;
+            let answer = cluster.admin_at(1).member_change(lead(target)).await;
             assert!(
                 matches!(answer, Err(CallError::Method(ChangeError::Refused(_)))),
                 "{target}: {answer:?}"

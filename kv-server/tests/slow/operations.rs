@@ -86,7 +86,7 @@ async fn a_saved_snapshot_becomes_a_new_cluster_of_three() {
         let change = MemberChange::Add { address: address(other).to_string() };
         client
             .eventually("it is taken in", async || {
-                client.at(port + 1).member_change(change.clone()).await.ok()
+                client.admin_at(port + 1).member_change(change.clone()).await.ok()
             })
             .await;
     }

@@ -22,7 +22,8 @@ fn the_first_answer_of_a_replaced_member_has_the_data() {
         assert_no_reads(&cluster, node).await;
 
         let change = MemberChange::Replace { old: node, address: None };
-        let replace = async { cluster.at(leader).member_change(change).timeout(DEADLINE).await.unwrap() };
+        let replace =
+            async { cluster.admin_at(leader).member_change(change).timeout(DEADLINE).await.unwrap() };
         let read = async || cluster.at(node).get(get("k", Consistency::Stale)).timeout(CALL).await.ok();
         let (_, first) = tokio::join!(biased; replace, cluster.eventually("an answer", read));
         assert_eq!(first.value.map(|found| found.value), Some(key("v")));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Attach, ChangesRequest, Consistency, Item, KeyRange, KvStoreClient, LeasesRequest, Operation, Transaction,
+    Attach, ChangesRequest, Consistency, Item, KeyRange, KvClient, LeasesRequest, Operation, Transaction,
 };
 use kv_client::{Client, CommitOutcome};
 use rpc_core::runtime::Instant;
@@ -67,7 +67,7 @@ fn previous_values_do_not_exceed_an_answer() {
         for number in 0..6 {
             last = put(&client, &format!("k{number}"), &large).await;
         }
-        let leader = KvStoreClient::new(cluster.client.remote(address(cluster.leader(&ALL).await)));
+        let leader = KvClient::new(cluster.client.remote(address(cluster.leader(&ALL).await)));
         let one_by_one = async |from: u64, revisions: u64| {
             let (mut after, mut changes) = (at(from).unwrap(), Vec::new());
             while after.revision < from + revisions {

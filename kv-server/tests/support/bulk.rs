@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kv_client::api::{
-    At, Attach, CHANGED_KEYS_MAX, Consistency, KeyRange, KvStoreClient, Operation, PAGE_COUNT_MAX, Performed,
+    At, Attach, CHANGED_KEYS_MAX, Consistency, KeyRange, KvClient, Operation, PAGE_COUNT_MAX, Performed,
     ReadRequest, Transaction, Wanted,
 };
 use kv_client::{Client, CommitOutcome};
@@ -46,7 +46,7 @@ pub(crate) async fn count(cluster: &Cluster, node: u64, revision: Option<u64>) -
         what: Wanted::Count,
         consistency: Consistency::Stale,
     };
-    let node = KvStoreClient::new(cluster.client.remote(address(node)));
+    let node = KvClient::new(cluster.client.remote(address(node)));
     let mut count = 0;
     loop {
         let page = node.read(request.clone()).timeout(CALL).await.ok()?;

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Consistency, GetRequest, KvClient, KvError, OpenRequest, Opened, ResolveRequest, Resolved, Status,
-    WriteAnswer, WriteOp, WriteReply, WriteRequest,
+    Consistency, GetRequest, KvClient, KvClusterClient, KvError, KvNodeClient, OpenRequest, Opened,
+    ResolveRequest, Resolved, Status, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use kv_client::{Client, Outcome};
 use kv_server::port::PortNode;
@@ -268,8 +268,16 @@ impl Cluster {
         KvClient::new(self.client.remote(address(node)))
     }
 
+    pub(crate) fn node_at(&self, node: u64) -> KvNodeClient {
+        KvNodeClient::new(self.client.remote(address(node)))
+    }
+
+    pub(crate) fn admin_at(&self, node: u64) -> KvClusterClient {
+        KvClusterClient::new(self.client.remote(address(node)))
+    }
+
     pub(crate) async fn status(&self, node: u64) -> Option<Status> {
-        self.at(node).status().timeout(CALL).await.ok()
+        self.node_at(node).status().timeout(CALL).await.ok()
     }
 
     /// Waits until `check` returns a value.

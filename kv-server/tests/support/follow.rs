@@ -2,7 +2,7 @@
 
 use kv_client::api::{
     At, Attach, Consistency, FollowOrder, FollowPhase, FollowStatus, Following, Item, KeyRange, KvError,
-    KvFollowClient, LeasesRequest, MemberChange, Operation, ReadRequest, SourceConfig, SourceKind,
+    KvStandbyClient, LeasesRequest, MemberChange, Operation, ReadRequest, SourceConfig, SourceKind,
     Transaction, Wanted,
 };
 use kv_client::{Client, Outcome, Reason, Refusal};
@@ -36,7 +36,7 @@ pub(crate) fn on_two_sites<F: Future<Output = ()> + Send + 'static>(
 }
 
 impl Site {
-    pub(crate) async fn service(&self) -> KvFollowClient {
+    pub(crate) async fn service(&self) -> KvStandbyClient {
         self.client.service(address(self.cluster.leader(&self.nodes).await))
     }
 

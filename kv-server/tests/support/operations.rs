@@ -21,11 +21,11 @@ pub(crate) async fn printed(client: &Client, mut command: Command) -> String {
 
 /// Saves a snapshot to `file`, as a client does.
 pub(crate) async fn save(client: &Client, port: u16, file: &Path) {
-    let offer = client.at(port).snapshot().await.unwrap();
+    let offer = client.admin_at(port).snapshot().await.unwrap();
     let mut whole = Vec::new();
     while (whole.len() as u64) < offer.size {
         let part = SnapshotPart { name: offer.name.clone(), offset: whole.len() as u64 };
-        whole.extend_from_slice(&client.at(port).snapshot_part(part).await.unwrap().bytes);
+        whole.extend_from_slice(&client.admin_at(port).snapshot_part(part).await.unwrap().bytes);
     }
     std::fs::write(file, whole).unwrap();
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::api::{
-    Consistency, GetRequest, KvClient, OpenRequest, Status, WriteOp, WriteReply, WriteRequest,
+    Consistency, GetRequest, KvClient, KvClusterClient, KvNodeClient, OpenRequest, Status, WriteOp,
+    WriteReply, WriteRequest,
 };
 use rpc_core::driver::{key_file, system, udp};
 use rpc_core::peer::Peer;
@@ -157,6 +158,14 @@ impl Client {
         KvClient::new(self.peer.remote(address(port)))
     }
 
+    pub(crate) fn node_at(&self, port: u16) -> KvNodeClient {
+        KvNodeClient::new(self.peer.remote(address(port)))
+    }
+
+    pub(crate) fn admin_at(&self, port: u16) -> KvClusterClient {
+        KvClusterClient::new(self.peer.remote(address(port)))
+    }
+
     /// Waits until `check` returns a value.
     pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
         &self,
@@ -173,7 +182,7 @@ impl Client {
     }
 
     pub(crate) async fn status(&self, port: u16) -> Option<Status> {
-        self.at(port).status().timeout(CALL).await.ok()
+        self.node_at(port).status().timeout(CALL).await.ok()
     }
 
     /// Returns the id of the leader that a node follows, as soon as it does.

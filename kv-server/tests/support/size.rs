@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, KvError, KvSizeClient, MemberChange, ResizeRequest, Resized, Role};
+use kv_client::api::{ChangeError, KvClusterClient, KvError, MemberChange, ResizeRequest, Resized, Role};
 use kv_client::{Client, Outcome};
 use kv_server::server::{Server, ServerConfig};
 use kv_server::size::{Pattern, SizeConfig};
@@ -118,7 +118,8 @@ impl Pods {
 
     pub(crate) async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
         loop {
-            let leader = KvSizeClient::new(self.peer.remote(address(self.leader_with("", |_| true).await)));
+            let leader =
+                KvClusterClient::new(self.peer.remote(address(self.leader_with("", |_| true).await)));
             match leader.resize(ResizeRequest { size }).timeout(Duration::from_secs(60)).await {
                 Ok(resized) => return Ok(resized),
                 Err(CallError::Method(ChangeError::Refused(KvError::NotLeader { .. }))) => {}

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use kv_client::api::{KvClient, Role};
+use kv_client::api::{KvNodeClient, Role};
 use kv_client::survey::{Health, Survey};
 use kv_server::server::Server;
 use rpc_core::peer::Peer;
@@ -125,7 +125,7 @@ impl SimCluster {
         // A real probe runs on the node's machine, where no firewall is in its way.
         if !self.state().failing_sends.contains(&node) {
             let health =
-                KvClient::new(peer.remote(address(node))).health_local().timeout(PROBE_TIMEOUT).await;
+                KvNodeClient::new(peer.remote(address(node))).health_local().timeout(PROBE_TIMEOUT).await;
             claims.push(claim("health", Fact::Stores(node), health.is_ok_and(|health| health.healthy)));
         }
 

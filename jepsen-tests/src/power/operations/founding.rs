@@ -10,7 +10,7 @@ use std::process::Output;
 
 use bytes::Bytes;
 use kv_client::Outcome;
-use kv_client::api::SnapshotPart;
+use kv_client::api::{KvClusterClient, SnapshotPart};
 use kv_server::folder::names::AWAITS_RESTORE;
 use serde_json::Value;
 use tokio::process::Command;
@@ -156,7 +156,8 @@ async fn fill(bench: &Bench, rows: &BTreeMap<Bytes, Bytes>) -> Result<(), RigErr
             other => return Err(RigError(format!("not written: {other:?}"))),
         }
     }
-    let (node, failed) = (client.node(bench.address(1)), |error| RigError(format!("no snapshot: {error}")));
+    let node: KvClusterClient = client.service(bench.address(1));
+    let failed = |error| RigError(format!("no snapshot: {error}"));
     let offer = node.snapshot().timeout(PATIENCE).await.map_err(|error| failed(error.to_string()))?;
     let mut whole = Vec::new();
     while (whole.len() as u64) < offer.size {

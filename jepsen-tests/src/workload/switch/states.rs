@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use kv_client::api::{
-    Age, At, Consistency, KeyChange, KeyRange, KvError, KvFollowClient, KvStoreClient, PAGE_KEYS_MAX,
-    ReadReply, ReadRequest, Wanted,
+    Age, At, Consistency, KeyChange, KeyRange, KvClient, KvError, KvStandbyClient, PAGE_KEYS_MAX, ReadReply,
+    ReadRequest, Wanted,
 };
 use kv_client::{Changes, Refusal};
 use rpc_core::rpc::CallError;
@@ -25,7 +25,7 @@ pub(super) async fn read(mut worker: Worker) {
             return;
         };
         let status =
-            client.service::<KvFollowClient>(address).follow_status(false).timeout(STATUS_TIMEOUT).await;
+            client.service::<KvStandbyClient>(address).follow_status(false).timeout(STATUS_TIMEOUT).await;
         let Ok(status) = status else { continue };
         // A follower is read in every way.
         let is_follower = status.following.is_some();
@@ -39,8 +39,7 @@ pub(super) async fn read(mut worker: Worker) {
         requests.truncate(if is_follower { usize::MAX } else { 1 });
         for request in requests {
             let call = request.at.is_none().then(|| worker.recorder.now());
-            let answer =
-                client.service::<KvStoreClient>(address).read(request).timeout(client.timeout()).once();
+            let answer = client.service::<KvClient>(address).read(request).timeout(client.timeout()).once();
             if let Ok(reply) = answer.await {
                 newest = newest.max(reply.revision);
                 record(&worker, node, is_follower, call, reply);
@@ -51,7 +50,7 @@ pub(super) async fn read(mut worker: Worker) {
 
 /// Reads a node of a follower a few times in quick succession. It must refuse, or answer with a whole state.
 pub(crate) async fn read_during_copy(worker: &Worker, address: SocketAddr, node: u64) {
-    let service: KvStoreClient = worker.client.service(address);
+    let service: KvClient = worker.client.service(address);
     let mut last_revision = None;
     for _ in 0..READS_DURING_COPY {
         let call = worker.recorder.now();

@@ -8,7 +8,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
 use super::{Denial, KeyRange, KvError};
@@ -107,22 +106,6 @@ impl Login {
         let number = |entry: &Bytes| entry[..].try_into().map_or(0, u64::from_be_bytes);
         Self { caller: Caller::of_entry(caller), since: since.map(number), ends_with_password: false }
     }
-}
-
-/// Service for users and roles, below `kv` beside [`super::Kv`].
-#[rpc_core::service(name = "kv")]
-pub trait KvAuth {
-    /// Returns users, roles, or whether authentication is on.
-    #[rpc(idempotent)]
-    async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError>;
-
-    /// Changes users or roles exactly once, however often the request is sent. Fails with [`KvError::Denied`]
-    /// until every member runs a version that supports it.
-    async fn auth_change(&self, ctx: Ctx, request: AuthChangeRequest) -> Result<AuthChanged, KvError>;
-
-    /// Returns a token for a user with a password. It is valid on every node until it was not used for a day.
-    #[rpc(idempotent)]
-    async fn authenticate(&self, ctx: Ctx, credentials: Credentials) -> Result<AuthToken, KvError>;
 }
 
 /// Permission for a range of keys.

@@ -1,10 +1,8 @@
 //! Sessions: they identify repeated requests of the same write.
 
-use raft_types::{SessionTable, SessionsEnded};
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use super::{Hint, KvError};
+use super::Hint;
 
 /// Request to open a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,19 +39,6 @@ pub struct CloseRequest {
     /// Id of the session.
     #[serde(rename = "s")]
     pub session: u64,
-}
-
-/// Service for operators to manage sessions, below `kv` beside [`super::Kv`]. Any node accepts all requests.
-#[rpc_core::service(name = "kv")]
-pub trait KvSessions {
-    /// Returns the size of the session table, and some of the sessions (admin).
-    #[rpc(idempotent)]
-    async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError>;
-
-    /// Ends sessions, whichever client opened them, until the deadline of the call (admin). Their writes can
-    /// no longer be resolved. A client that still uses one opens another.
-    #[rpc(idempotent)]
-    async fn end_sessions(&self, ctx: Ctx, which: EndSessions) -> Result<SessionsEnded, KvError>;
 }
 
 /// Request for the session table.

@@ -1,10 +1,10 @@
-//! Client for changes and versions with their writers ([`KvAudit`](crate::api::KvAudit)).
+//! Client for changes and versions with their writers ([`Kv`](crate::api::Kv)).
 
 use std::time::Duration;
 
 use super::watcher::{Cursor, LongPoll, Watcher};
 use crate::api::{
-    At, AuditRequest, AuditedChange, HistoryReply, KeyRange, KvAuditClient, VersionsRequest, check_key,
+    At, AuditRequest, AuditedChange, HistoryReply, KeyRange, KvClient, VersionsRequest, check_key,
 };
 use crate::client::Client;
 use crate::outcome::Refusal;
@@ -17,7 +17,7 @@ impl Client {
     /// Fails if the read was not served in time.
     pub async fn history(&self, request: VersionsRequest) -> Result<HistoryReply, Refusal> {
         check_key(&request.key)?;
-        self.ask(Kind::Question, |node: &KvAuditClient| node.history(request.clone())).await
+        self.ask(Kind::Question, |node: &KvClient| node.history(request.clone())).await
     }
 
     /// Follows the changes of `keys` after a revision with their writers, and without their values.
@@ -74,7 +74,7 @@ impl LongPoll for AuditPoll {
     ) -> Result<(Vec<AuditedChange>, At), Refusal> {
         let request = AuditRequest { keys: cursor.keys.clone(), after, wait_ms };
         let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-        let reply = cursor.client.ask(kind, |node: &KvAuditClient| node.audit(request.clone())).await?;
+        let reply = cursor.client.ask(kind, |node: &KvClient| node.audit(request.clone())).await?;
         Ok((reply.changes, At { cluster: Some(reply.cluster), revision: reply.revision }))
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rpc_core::rpc::{CallError, Never};
 
 use crate::api::{
-    Attach, Branch, CommitReply, Condition, Consistency, Expect, KeyRange, KvClient, Operation,
+    Attach, Branch, CommitReply, Condition, Consistency, Expect, KeyRange, KvNodeClient, Operation,
     OperationResult, Performed, ReadRequest, Relation, Status, Test, Transaction, Wanted, WriteOp,
     WriteReply,
 };
@@ -67,7 +67,7 @@ impl Client {
             Err(CallError::Method(never)) => match never {},
             Err(CallError::Rpc(error)) => ControlFlow::Continue(ledger.note(error.into())),
         };
-        let call = self.remotely(KvClient::status);
+        let call = self.remotely(KvNodeClient::status);
         let status = send_with_retries(&self.inner, Kind::Question, self.deadline(), call, judge).await?;
         status.counters.iter().find(|(name, _)| name == "format_level").map(|(_, level)| *level)
     }

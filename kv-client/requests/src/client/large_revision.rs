@@ -5,7 +5,7 @@
 
 use std::mem;
 
-use crate::api::{At, Change, ChangesReply, ChangesRequest, KvError, KvExtensionsClient, PartRequest};
+use crate::api::{At, Change, ChangesReply, ChangesRequest, KvClient, KvError, PartRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::Kind;
@@ -31,7 +31,7 @@ impl LargeRevision {
         let ChangesRequest { keys, after, previous, .. } = request.clone();
         let next = self.next.get_or_insert(PartRequest { keys, after, offset: 0, previous });
         loop {
-            let ask = |node: &KvExtensionsClient| node.changes_part(next.clone());
+            let ask = |node: &KvClient| node.changes_part(next.clone());
             let part = client.ask(Kind::Question, ask).await?;
             self.changes.extend(part.changes);
             if part.offset == 0 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rpc_core::rpc::{CallError, Never};
 
-use crate::api::KvQuorumClient;
+use crate::api::KvNodeClient;
 use crate::client::Client;
 use crate::request::ledger::Retry;
 use crate::request::retry::{Kind, send_with_retries};
@@ -18,7 +18,7 @@ impl Client {
     /// themselves.
     #[doc(hidden)]
     pub async fn find_quorum(&self) -> Option<SocketAddr> {
-        let ask = self.remotely(KvQuorumClient::reaches_quorum);
+        let ask = self.remotely(KvNodeClient::reaches_quorum);
         let call = |address, answer_by| {
             let asked = ask(address, answer_by);
             Box::pin(async move { Ok(asked.await?.then_some(address)) })

@@ -1,6 +1,6 @@
 //! Space that the keys below a prefix take.
 
-use crate::api::{KvExtensionsClient, SpaceReply, SpaceRequest};
+use crate::api::{KvClient, SpaceReply, SpaceRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::Kind;
@@ -12,6 +12,6 @@ impl Client {
     /// Fails if no node answers in time, or the client is not allowed to read the whole prefix.
     #[doc(hidden)]
     pub async fn space(&self, request: SpaceRequest) -> Result<SpaceReply, Refusal> {
-        self.ask(Kind::Question, |node: &KvExtensionsClient| node.space(request.clone())).await
+        self.ask(Kind::Question, |node: &KvClient| node.space(request.clone())).await
     }
 }

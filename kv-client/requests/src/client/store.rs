@@ -1,4 +1,4 @@
-//! Client for history, transactions and leases ([`KvStore`](crate::api::KvStore)).
+//! Client for history, transactions and leases ([`Kv`](crate::api::Kv)).
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use super::{large_cas, results};
 use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
     Consistency, Hint, IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments, Item, KeyRange,
-    KvError, KvExtensionsClient, KvLeaseKeysClient, KvStoreClient, KvTermsClient, LeaseKeysReply,
-    LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX, Performed, ReadReply, ReadRequest,
-    RenewRequest, Renewed, TXN_SIZE_MAX, Terms, Transaction, VersionsReply, VersionsRequest, Wanted,
+    KvClient, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX,
+    Performed, ReadReply, ReadRequest, RenewRequest, Renewed, TXN_SIZE_MAX, Terms, Transaction,
+    VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Write, WriteId};
 use crate::outcome::{Reason, Refusal, WriteError};
@@ -40,7 +40,7 @@ impl Client {
     /// Fails if the read was not served in time, or if the revision is not kept or not reached yet.
     pub async fn read(&self, request: ReadRequest) -> Result<ReadReply, Refusal> {
         request.keys.check()?;
-        let reply = self.ask(Kind::Question, |node: &KvStoreClient| node.read(request.clone())).await?;
+        let reply = self.ask(Kind::Question, |node: &KvClient| node.read(request.clone())).await?;
         self.follow_hint(reply.leader.as_ref());
         Ok(reply)
     }
@@ -60,7 +60,7 @@ impl Client {
     /// Fails if the read was not served in time.
     pub async fn versions(&self, request: VersionsRequest) -> Result<VersionsReply, Refusal> {
         crate::api::check_key(&request.key)?;
-        self.ask(Kind::Question, |node: &KvStoreClient| node.versions(request.clone())).await
+        self.ask(Kind::Question, |node: &KvClient| node.versions(request.clone())).await
     }
 
     /// Follows the changes of `keys` after a revision, with their metadata. With the revision of a read, no
@@ -84,7 +84,7 @@ impl Client {
     /// # Errors
     /// Fails if the request was not answered in time. The lease may have been extended all the same.
     pub async fn renew(&self, request: RenewRequest) -> Result<Renewed, Refusal> {
-        self.ask(Kind::Question, |node: &KvStoreClient| node.renew(request)).await
+        self.ask(Kind::Question, |node: &KvClient| node.renew(request)).await
     }
 
     /// Returns a page of leases.
@@ -92,7 +92,7 @@ impl Client {
     /// # Errors
     /// Fails if the read was not served in time.
     pub async fn leases(&self, request: LeasesRequest) -> Result<LeasesReply, Refusal> {
-        self.ask(Kind::Question, |node: &KvStoreClient| node.leases(request)).await
+        self.ask(Kind::Question, |node: &KvClient| node.leases(request)).await
     }
 
     /// Returns a page of the keys of a lease.
@@ -100,7 +100,7 @@ impl Client {
     /// # Errors
     /// Fails if the read was not served in time.
     pub async fn lease_keys(&self, request: LeaseKeysRequest) -> Result<LeaseKeysReply, Refusal> {
-        self.ask(Kind::Question, |node: &KvLeaseKeysClient| node.lease_keys(request.clone())).await
+        self.ask(Kind::Question, |node: &KvClient| node.lease_keys(request.clone())).await
     }
 }
 
@@ -192,11 +192,9 @@ impl Write {
         let call = |node: &Remote, names| {
             let (node, request) = (node.clone(), request(names));
             match terms() {
-                Some(terms) => KvTermsClient::from(node).commit_with(CommitWithRequest { request, terms }),
-                None if is_bound => {
-                    KvStoreClient::from(node).commit(request).extra(BOUND_LEASE, Bytes::new())
-                }
-                None => KvStoreClient::from(node).commit(request),
+                Some(terms) => KvClient::from(node).commit_with(CommitWithRequest { request, terms }),
+                None if is_bound => KvClient::from(node).commit(request).extra(BOUND_LEASE, Bytes::new()),
+                None => KvClient::from(node).commit(request),
             }
         };
         self.settle(call, leader).await
@@ -207,7 +205,7 @@ impl Write {
         transaction: &Transaction,
         options: &CommitOptions,
     ) -> Result<IncrementAnswer, WriteError> {
-        let call = |node: &KvExtensionsClient, names| {
+        let call = |node: &KvClient, names| {
             let request = commit_request(names, transaction);
             let terms = options.terms.clone();
             let increments = &options.increments;
@@ -342,7 +340,7 @@ impl LongPoll for ChangesPoll {
         let Cursor { client, keys, large, .. } = cursor;
         let request = ChangesRequest { keys: keys.clone(), after, wait_ms, previous: self.previous };
         let kind = Kind::Watching(Duration::from_millis(wait_ms.into()));
-        let mut reply = match client.ask(kind, |node: &KvStoreClient| node.changes(request.clone())).await {
+        let mut reply = match client.ask(kind, |node: &KvClient| node.changes(request.clone())).await {
             Ok(reply) => reply,
             Err(refusal) => large.read(client, &request, refusal).await?,
         };

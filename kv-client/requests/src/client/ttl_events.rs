@@ -1,6 +1,6 @@
 //! Questions about past changes: which were expiries, and which have removed a time to live.
 
-use crate::api::{Change, ChangeId, KvExtensionsClient, TTL_EVENTS_MAX, TtlEvent, TtlEventsRequest};
+use crate::api::{Change, ChangeId, KvClient, TTL_EVENTS_MAX, TtlEvent, TtlEventsRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::Kind;
@@ -35,8 +35,7 @@ impl Client {
         let mut events = Vec::with_capacity(changes.len());
         for part in changes.chunks(TTL_EVENTS_MAX) {
             let request = TtlEventsRequest { cluster, changes: part.to_vec() };
-            match self.ask(Kind::Question, |node: &KvExtensionsClient| node.ttl_events(request.clone())).await
-            {
+            match self.ask(Kind::Question, |node: &KvClient| node.ttl_events(request.clone())).await {
                 Ok(reply) if reply.events.len() == part.len() => events.extend(reply.events),
                 Err(refusal) if !refusal.is_final() => return Err(refusal),
                 // The answer is malformed, or the node will never give one.

@@ -15,7 +15,7 @@ use rpc_core::runtime::Instant;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use self::set::{WaitSet, Woken};
-use crate::api::{At, KeyRange, KvError, KvExtensionsClient, Login, WaitReply, WaitRequest};
+use crate::api::{At, KeyRange, KvClient, KvError, Login, WaitReply, WaitRequest};
 use crate::client::Client;
 use crate::outcome::Refusal;
 use crate::request::retry::{BACKOFF, Kind};
@@ -217,7 +217,7 @@ impl Client {
     async fn ask_set(&self, request: &WaitRequest) -> Result<Option<WaitReply>, Refusal> {
         let wait = Duration::from_millis(request.wait_ms.into());
         let kind = if request.is_change() { Kind::Question } else { Kind::Watching(wait) };
-        self.ask(kind, |node: &KvExtensionsClient| node.wait(request.clone())).await
+        self.ask(kind, |node: &KvClient| node.wait(request.clone())).await
     }
 }
 

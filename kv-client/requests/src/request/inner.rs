@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::router::{Router, SUSPICION};
 use super::session::{SessionId, Sessions};
-use crate::api::{CloseRequest, Hint, KvClient, KvQuorumClient};
+use crate::api::{CloseRequest, Hint, KvClient, KvNodeClient};
 use crate::endpoint::Endpoint;
 
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
@@ -216,7 +216,7 @@ impl Inner {
                 self.ask_quorum(address).await;
                 continue;
             }
-            let node: KvClient = self.service(address);
+            let node: KvNodeClient = self.service(address);
             let version = |timeout| node.version().timeout(timeout).once();
             let begun = self.parts.runtime.now();
             let mut sign = version(PROBE_TIMEOUT).await;
@@ -239,7 +239,7 @@ impl Inner {
     }
 
     async fn ask_quorum(&self, address: SocketAddr) {
-        let node: KvQuorumClient = self.service(address);
+        let node: KvNodeClient = self.service(address);
         let reaches_quorum = match node.reaches_quorum().timeout(QUORUM_TIMEOUT).once().await {
             Ok(reaches_quorum) => reaches_quorum,
             // The node is busy, and its last answer is still valid; or it has failed, which the other probe

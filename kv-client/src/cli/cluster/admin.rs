@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use kv_client::Refusal;
 use kv_client::api::{
-    Connection, Connections as Listed, ConnectionsRequest, Denial, EndSessions, KvError, KvSessionsClient,
+    Connection, Connections as Listed, ConnectionsRequest, Denial, EndSessions, KvClusterClient, KvError,
     ListedSession, SESSIONS_LISTED_MAX, SessionTable, SessionsEnded, SessionsRequest,
 };
 use rpc_core::rpc::{CallError, Code};
@@ -184,7 +184,7 @@ fn unused(text: &str) -> anyhow::Result<Duration> {
 /// Ends sessions. One call ends as many as its time allows, so the call is repeated as needed.
 async fn end(
     context: &Context,
-    node: &KvSessionsClient,
+    node: &KvClusterClient,
     which: EndSessions,
     deadline: Instant,
 ) -> Result<SessionsEnded, CallError<KvError>> {

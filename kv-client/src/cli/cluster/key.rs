@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use futures_util::future::join_all;
 use kv_client::UserKey;
-use kv_client::api::{KeyUse, KvKeysClient};
+use kv_client::api::{KeyUse, KvNodeClient};
 use rpc_core::driver::key_file;
 use rpc_core::security::{ClientKeys, KeySet, RingKeys};
 
@@ -90,7 +90,7 @@ async fn update(context: &Context, own: RingKeys) -> Result<(), Exit> {
     let mut answers = Vec::new();
     let nodes = Survey::take(context, timeout).await.addresses();
     for &address in &nodes {
-        let answer = KvKeysClient::new(context.remote(address)).user_keys().timeout(timeout).await;
+        let answer = KvNodeClient::new(context.remote(address)).user_keys().timeout(timeout).await;
         answers.extend(answer.ok().and_then(|text| UserKey::parse_cluster_keys(&text).ok()));
     }
     if answers.is_empty() {
@@ -144,7 +144,7 @@ async fn show_once(nodes: &[SocketAddr], key: &UserKey, context: &Context) -> Ve
         return nodes.to_vec();
     };
     let call = |node: &SocketAddr| {
-        KvKeysClient::new(peer.remote(*node)).key_use().timeout(ANSWER_TIME).into_future()
+        KvNodeClient::new(peer.remote(*node)).key_use().timeout(ANSWER_TIME).into_future()
     };
     let answers = join_all(nodes.iter().map(call)).await;
     // The nodes drop the connections by themselves if this takes too long.

@@ -7,7 +7,7 @@ use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 use futures_util::future::join_all;
 use indicatif::{HumanBytes, HumanCount};
-use kv_client::api::{KvExtensionsClient, LoadCounts, Roster, Timing};
+use kv_client::api::{KvNodeClient, LoadCounts, Roster, Timing};
 use kv_client::load::{ClusterLoad, Missing, SlowReport, TopReport};
 use kv_client::survey::{Description, Survey};
 use kv_client::{Refusal, terminal};
@@ -81,8 +81,7 @@ async fn ask(context: &Context) -> Result<Answers, Exit> {
             // A silent node is not asked again, because that would take as long as the first time.
             node.answer.as_ref().map_err(String::clone)?;
             let address = nodes::address(&context.client, &context.runtime, &node.name, deadline).await;
-            let member: KvExtensionsClient =
-                context.client.service(address.map_err(|why| format!("{why:#}"))?);
+            let member: KvNodeClient = context.client.service(address.map_err(|why| format!("{why:#}"))?);
             Ok::<_, String>(member.last_minute().deadline(deadline).await)
         });
     }

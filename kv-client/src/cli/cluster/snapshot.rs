@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use kv_client::api::{KvClient, KvError, SnapshotOffer, SnapshotPart};
+use kv_client::api::{KvClusterClient, KvError, SnapshotOffer, SnapshotPart};
 use rpc_core::endpoint::Lane;
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Instant;
@@ -153,13 +153,13 @@ impl Drop for Part {
 }
 
 /// Returns the first node, in the order of the endpoints, that makes a snapshot. Begins with one that reaches a quorum.
-async fn offered(context: &Context, deadline: Instant) -> Result<(KvClient, SnapshotOffer), Failed> {
+async fn offered(context: &Context, deadline: Instant) -> Result<(KvClusterClient, SnapshotOffer), Failed> {
     let mut refused = Vec::new();
     let (before, rest) = context.client.endpoints().split_at(nodes::best_endpoint(context).await);
     for endpoint in rest.iter().chain(before) {
         let name = endpoint.as_str();
-        let node = match nodes::resolve(&context.client, &context.runtime, name, deadline).await {
-            Ok(node) => node,
+        let node = match nodes::address(&context.client, &context.runtime, name, deadline).await {
+            Ok(address) => KvClusterClient::new(context.remote(address)),
             Err(why) => {
                 refused.push(format!("{name}: {why:#}"));
                 continue;
@@ -177,7 +177,7 @@ async fn offered(context: &Context, deadline: Instant) -> Result<(KvClient, Snap
 }
 
 async fn receive(
-    node: &KvClient,
+    node: &KvClusterClient,
     offer: &SnapshotOffer,
     out: &mut impl Write,
     deadline: Instant,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::Refusal;
-use kv_client::api::{Credentials, Denial, FollowOrder, FollowPhase, FollowStatus, KvError, KvFollowClient};
+use kv_client::api::{Credentials, Denial, FollowOrder, FollowPhase, FollowStatus, KvError, KvStandbyClient};
 use rpc_core::rpc::{Call, CallError, CallOutcome, Code};
 use serde::de::DeserializeOwned;
 
@@ -202,7 +202,7 @@ impl Nodes<'_> {
     async fn ask<T: DeserializeOwned + Send + 'static>(
         &mut self,
         timeout: Duration,
-        call: impl Fn(&KvFollowClient) -> Call<T, KvError>,
+        call: impl Fn(&KvStandbyClient) -> Call<T, KvError>,
     ) -> Result<T, Failed> {
         let Context { client, runtime, .. } = self.context;
         // An election must not end a switch.

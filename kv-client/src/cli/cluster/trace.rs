@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
-use kv_client::api::{KvExtensionsClient, TraceRequest, TraceSpan, TraceSplit, TraceStep, Traced};
+use kv_client::api::{KvNodeClient, TraceRequest, TraceSpan, TraceSplit, TraceStep, Traced};
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
@@ -72,7 +72,7 @@ async fn add_splits(
     let Ok(address) = nodes::address(&context.client, &context.runtime, &node.name, deadline).await else {
         return;
     };
-    let leader: KvExtensionsClient = context.client.service(address);
+    let leader: KvNodeClient = context.client.service(address);
     let Ok(answer) = leader.trace_splits(request).deadline(deadline).await else { return };
     for row in rows {
         if row.node == traced.node && is_answered_proposal(row.span) {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use kv_client::api::{Denial, KvError, KvSessionsClient, Performed, Transaction, WriteOp};
+use kv_client::api::{Denial, KvClusterClient, KvError, Performed, Transaction, WriteOp};
 use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
     TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
@@ -285,8 +285,8 @@ impl Context {
     }
 
     /// Returns the service for sessions of the node at `address`.
-    pub(crate) fn sessions_of(&self, address: SocketAddr) -> KvSessionsClient {
-        KvSessionsClient::new(self.peer.remote(address))
+    pub(crate) fn sessions_of(&self, address: SocketAddr) -> KvClusterClient {
+        KvClusterClient::new(self.peer.remote(address))
     }
 
     /// Returns whether any node has answered.

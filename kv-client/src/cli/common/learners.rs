@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use kv_client::Endpoint;
-use kv_client::api::{ChangeError, Changed, KvLearnersClient, Learner, MemberChange};
+use kv_client::api::{ChangeError, Changed, KvClusterClient, Learner, MemberChange};
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
 
@@ -26,7 +26,7 @@ pub(crate) async fn learners<'a>(
     for name in nodes {
         let found = context.runtime.timeout_at(deadline, context.client.addresses(name)).await;
         let Some(address) = found.ok()?.unwrap_or_default().first().copied() else { continue };
-        let node = KvLearnersClient::new(context.remote(address));
+        let node = KvClusterClient::new(context.remote(address));
         let patience = deadline.min(context.runtime.now() + ANSWER_TIMEOUT);
         if let Ok(answer) = node.learners().deadline(patience).once().await {
             return Some(answer.learners);

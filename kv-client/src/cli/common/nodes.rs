@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use kv_client::Client;
-use kv_client::api::{KvClient, Status};
+use kv_client::api::{KvNodeClient, Status};
 use rpc_core::rpc::{Call, Never};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
@@ -25,9 +25,9 @@ pub(crate) struct NodeAnswer<R> {
 /// once.
 pub(crate) async fn find(context: &Context, timeout: Duration) -> Vec<NodeAnswer<Status>> {
     let names = context.client.endpoints().iter().map(|endpoint| endpoint.to_string()).collect();
-    let mut asked = ask(context, timeout, names, KvClient::status).await;
+    let mut asked = ask(context, timeout, names, KvNodeClient::status).await;
     let others = unseen_members(&asked);
-    asked.extend(ask(context, timeout, others, KvClient::status).await);
+    asked.extend(ask(context, timeout, others, KvNodeClient::status).await);
     let mut seen = Vec::new();
     asked.retain(|node| match &node.answer {
         Ok(status) if seen.contains(&(status.id, status.incarnation)) => false,
@@ -40,17 +40,7 @@ pub(crate) async fn find(context: &Context, timeout: Duration) -> Vec<NodeAnswer
     asked
 }
 
-/// Returns the node at `name` (`host:port`), or the reason why its address is unknown.
-pub(crate) async fn resolve(
-    client: &Client,
-    runtime: &Runtime,
-    name: &str,
-    deadline: Instant,
-) -> anyhow::Result<KvClient> {
-    address(client, runtime, name, deadline).await.map(|address| client.node(address))
-}
-
-/// As [`resolve`], but returns the address.
+/// Returns the address of the node at `name` (`host:port`), or the reason why it is unknown.
 pub(crate) async fn address(
     client: &Client,
     runtime: &Runtime,
@@ -68,7 +58,7 @@ pub(crate) async fn address(
 }
 
 /// Returns the first endpoint, for requests to exactly one node.
-pub(crate) async fn first(context: &Context, deadline: Instant) -> anyhow::Result<(String, KvClient)> {
+pub(crate) async fn first(context: &Context, deadline: Instant) -> anyhow::Result<(String, KvNodeClient)> {
     let (endpoint, address) = first_address(context, deadline).await?;
     Ok((endpoint, context.client.node(address)))
 }
@@ -107,7 +97,7 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
     context: &Context,
     timeout: Duration,
     names: Vec<String>,
-    call: impl Fn(&KvClient) -> Call<R, Never> + Clone + Send + 'static,
+    call: impl Fn(&KvNodeClient) -> Call<R, Never> + Clone + Send + 'static,
 ) -> Vec<NodeAnswer<R>> {
     let mut asked = Vec::new();
     let tasks: Vec<_> = names
@@ -117,7 +107,8 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
             context.runtime.spawn("ask", async move {
                 let begun = runtime.now();
                 let deadline = begun + timeout;
-                let answer = match resolve(&client, &runtime, &name, deadline).await {
+                let answer = match address(&client, &runtime, &name, deadline).await.map(|it| client.node(it))
+                {
                     Ok(node) => call(&node).deadline(deadline).await.map_err(|_| NO_ANSWER.to_owned()),
                     Err(why) => Err(format!("{why:#}")),
                 };

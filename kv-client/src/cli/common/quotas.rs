@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use kv_client::api::{KvExtensionsClient, QuotaStatus};
+use kv_client::api::{KvNodeClient, QuotaStatus};
 use kv_client::{size, terminal};
 
 use super::context::Context;
@@ -20,7 +20,7 @@ pub(crate) async fn ask(
 ) -> Option<Vec<QuotaStatus>> {
     let deadline = context.runtime.now() + timeout;
     let address = nodes::address(&context.client, &context.runtime, node?, deadline).await.ok()?;
-    let reply = KvExtensionsClient::new(context.remote(address)).quotas().deadline(deadline).once().await;
+    let reply = KvNodeClient::new(context.remote(address)).quotas().deadline(deadline).once().await;
     Some(reply.ok()?.quotas)
 }
 

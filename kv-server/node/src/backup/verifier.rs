@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_backup::{Artifact, Catalogue, Error, Notice, Scrubbed, Scrubber, Series};
-use kv_client_protocol::api::{BackupStatus, KvPastClient};
+use kv_client_protocol::api::{BackupStatus, KvBackupClient};
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Instant;
@@ -181,7 +181,7 @@ impl<'a> Verifier<'a> {
         let status = if node.status().role == Role::Leader {
             self.progress.status()
         } else {
-            let leader = KvPastClient::new(self.peer.remote(node.leader_address()?));
+            let leader = KvBackupClient::new(self.peer.remote(node.leader_address()?));
             leader.backup_status().timeout(ANSWER_TIME_MAX).await.ok()??
         };
         status.is_uploading.then_some(status)
@@ -193,7 +193,7 @@ impl<'a> Verifier<'a> {
         let Some(address) = node.leader_address().filter(|_| node.status().role != Role::Leader) else {
             return false;
         };
-        let leader = KvPastClient::new(self.peer.remote(address));
+        let leader = KvBackupClient::new(self.peer.remote(address));
         matches!(leader.backup_status().timeout(ANSWER_TIME_MAX).await, Ok(None))
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use kv_client_protocol::api::{
-    BackupStatus, Changed, KvClient, KvError, KvExtensionsClient, KvHttpClient, KvPastClient, MemberChange,
-    RosterChange, RosterError, Status,
+    BackupStatus, Changed, KvBackupClient, KvError, KvNodeClient, MemberChange, RosterChange, RosterError,
+    Status,
 };
 use kv_client_requests::load::{ClusterLoad, Missing};
 use kv_port::{Error, MemberError};
@@ -36,12 +36,12 @@ async fn remote(call: &Call, address: &str) -> Result<Remote, Error> {
 pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
     let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
     let remote = remote(&call, &address).await?;
-    let status = match KvClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
+    let status = match KvNodeClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => status,
         Err(CallError::Method(never)) => match never {},
         Err(CallError::Rpc(error)) => return Err(unreachable(&error.message)),
     };
-    match KvHttpClient::new(remote).http_address().timeout(ANSWER_TIME_MAX).once().await {
+    match KvNodeClient::new(remote).http_address().timeout(ANSWER_TIME_MAX).once().await {
         Ok(answer) => Ok((status, answer.url)),
         Err(CallError::Method(never)) => match never {},
         Err(CallError::Rpc(error)) => Err(unreachable(&error.message)),
@@ -56,7 +56,7 @@ pub(super) async fn backup_status(
     let Some(address) = address else {
         return Ok(call.service().backups.get().map(|backups| backups.status()));
     };
-    let member = KvPastClient::new(remote(&call, &address).await?);
+    let member = KvBackupClient::new(remote(&call, &address).await?);
     match member.backup_status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => Ok(status),
         Err(CallError::Method(error)) => Err(error.into()),
@@ -74,7 +74,7 @@ pub(super) async fn load(call: Call) -> Result<ClusterLoad, Error> {
     let mut calls = Vec::new();
     for member in &others {
         calls.push(async move {
-            let asked = KvExtensionsClient::new(remote(call, &member.address).await?);
+            let asked = KvNodeClient::new(remote(call, &member.address).await?);
             Ok::<_, Error>(asked.last_minute().timeout(LOAD_TIME_MAX).once().await)
         });
     }

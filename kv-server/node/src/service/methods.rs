@@ -1,8 +1,11 @@
-//! Entry points of the service. Each one admits a request, and passes the module that does the work the state that it needs.
+//! Entry points of the service, with one module for each trait of the protocol. Each entry point admits a request, and passes
+//! the module that does the work the state that it needs. Those that end in `_for` also serve the HTTP port.
 //!
-//! Plain writes and etcd's transactions have their entry points next to their work, in `keys::write` and `keys::txn`.
+//! Writes, sessions and etcd's transactions have their entry points next to their work, in `keys`.
 
+mod backup;
 mod cluster;
 mod keys;
-mod store;
+mod node;
+mod standby;
 mod users;

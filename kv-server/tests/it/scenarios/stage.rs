@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_client::api::{Expect, MemberChange, WriteOp, WriteRequest};
+use kv_client::api::{Expect, KvClient, MemberChange, WriteOp, WriteRequest};
 use kv_client::{Client, Outcome, Token};
 use kv_server::server::{Server, ServerConfig};
 use raft_node::NodeConfig;
@@ -89,7 +89,7 @@ impl Stage {
                 let Token { cluster, session, sequence, .. } = self.token.expect("no outcome is unknown");
                 let op = WriteOp::Put { key: bytes(key), value: bytes(value) };
                 let request = WriteRequest { cluster, session, sequence, floor: 1, op };
-                let node = client.node(address(via.expect("a node")));
+                let node: KvClient = client.service(address(via.expect("a node")));
                 self.world.run(async move { node.write(request).await }).unwrap();
             }
             ["quietly", "put", count, "keys"] => self.fill(client, count.parse().unwrap()),

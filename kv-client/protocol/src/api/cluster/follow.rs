@@ -1,5 +1,4 @@
-//! Following another cluster, and switching over from it. It is a separate service, because other programs implement
-//! [`Kv`](crate::api::Kv) as it is.
+//! Following another cluster, and switching over from it.
 
 use std::fmt;
 
@@ -8,26 +7,6 @@ use rpc_core::rpc::{Call, Ctx};
 use serde::{Deserialize, Serialize};
 
 use crate::api::{Credentials, Denial, KvError};
-
-/// Service of a cluster that follows a source, below `kv`. Any node serves
-/// it. A request that cannot succeed as it is fails with [`KvError::Denied`] and a sentence.
-#[rpc_core::service(name = "kv")]
-pub trait KvFollow {
-    /// Returns the state. It needs neither a right nor a quorum. With `asks_leader`, it is the leader's if that answers,
-    /// because only the leader knows why the work fails.
-    #[rpc(idempotent)]
-    async fn follow_status(&self, ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError>;
-
-    /// Commits an order, and returns the state after it. The leader carries it out afterwards. Repeating an order does
-    /// no harm.
-    #[rpc(idempotent)]
-    async fn follow_order(&self, ctx: Ctx, order: FollowOrder) -> Result<FollowStatus, KvError>;
-
-    /// Looks at a page of the keys of a source, and changes nothing. It fails with [`KvError::Compacted`] if their
-    /// revision has left a history meanwhile.
-    #[rpc(idempotent)]
-    async fn follow_inspect(&self, ctx: Ctx, request: InspectRequest) -> Result<Inspected, KvError>;
-}
 
 /// Kind of a source. Part of the log format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,7 +197,7 @@ pub struct Switched {
     pub was_forced: bool,
 }
 
-/// Request of [`KvFollow::follow_inspect`].
+/// Request of [`KvStandby::follow_inspect`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InspectRequest {
     /// Source to check for what this cluster could not hold. `None` compares this cluster with the source that it

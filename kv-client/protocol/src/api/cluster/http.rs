@@ -1,16 +1,6 @@
-//! Address of a node's HTTP port. It is a separate service, because other programs implement
-//! [`Kv`](crate::api::Kv) as it is.
+//! Address of a node's HTTP port.
 
-use rpc_core::rpc::{Ctx, Never};
 use serde::{Deserialize, Serialize};
-
-/// Service for the address of a node's HTTP port, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvHttp {
-    /// Returns the address of the asked node's HTTP port.
-    #[rpc(idempotent)]
-    async fn http_address(&self, ctx: Ctx) -> Result<HttpAddress, Never>;
-}
 
 /// Address of a node's HTTP port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,20 +1,6 @@
-//! Keys of the cluster, as one node has them. It is a separate service, because other programs implement
-//! [`Kv`](crate::api::Kv) as it is.
+//! Keys of the cluster, as one node has them.
 
-use rpc_core::rpc::{Ctx, Never};
 use serde::{Deserialize, Serialize};
-
-/// Service for changing the cluster's key, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvKeys {
-    /// Returns the names of the keys that the asked node accepts, and the clients that depend on the old one.
-    #[rpc(idempotent)]
-    async fn key_use(&self, ctx: Ctx) -> Result<KeyUse, Never>;
-
-    /// Returns the lines that the key file of a user has for each key of the asked node, the old one first.
-    #[rpc(idempotent)]
-    async fn user_keys(&self, ctx: Ctx) -> Result<String, Never>;
-}
 
 /// Keys that a node accepts, and their use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

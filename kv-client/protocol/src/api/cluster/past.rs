@@ -1,25 +1,7 @@
-//! Backups of a running cluster, and keys as they were earlier. It is a separate service, because other programs
-//! implement [`Kv`](crate::api::Kv) as it is.
+//! Backups of a running cluster, and keys as they were earlier.
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
-
-use crate::api::KvError;
-
-/// Service for backups, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvPast {
-    /// Returns the state of the backups as the asked node knows it; `None` if it has no `backup_to`. Only the leader
-    /// uploads, so only its answer is current. The others verify.
-    #[rpc(idempotent)]
-    async fn backup_status(&self, ctx: Ctx) -> Result<Option<BackupStatus>, KvError>;
-
-    /// Returns a page of the keys with a prefix as they were at a point, from the history or else from the backups.
-    /// The caller needs the right to read them.
-    #[rpc(idempotent)]
-    async fn past_keys(&self, ctx: Ctx, request: PastRequest) -> Result<PastReply, KvError>;
-}
 
 /// Point in the past of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +12,7 @@ pub enum Point {
     TimeMs(u64),
 }
 
-/// Request of [`KvPast::past_keys`].
+/// Request of [`KvBackup::past_keys`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRequest {
     /// Prefix of the keys.
@@ -41,7 +23,7 @@ pub struct PastRequest {
     pub from: Bytes,
 }
 
-/// Answer of [`KvPast::past_keys`].
+/// Answer of [`KvBackup::past_keys`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PastReply {
     /// Page of keys.

@@ -1,23 +1,9 @@
-//! Members with their names and URLs. It is a separate service, because other programs implement
-//! [`Kv`](crate::api::Kv) as it is.
+//! Members with their names and URLs.
 
-use raft_types::{Roster, RosterChange, RosterMember};
-use rpc_core::rpc::Ctx;
+use raft_types::{Roster, RosterMember};
 
-use crate::api::{ChangeError, Changed, KvError, Member, Status};
+use crate::api::{ChangeError, KvError, Member, Status};
 use crate::endpoint::Endpoint;
-
-/// Service for the roster, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvRoster {
-    /// Returns the members. A node that has a leader includes every change that was answered before, and any other
-    /// node answers from its own state.
-    #[rpc(idempotent)]
-    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError>;
-
-    /// Adds, promotes, updates or removes a member, and returns its id (admin).
-    async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError>;
-}
 
 /// Reason why a change of the roster was not made.
 pub type RosterError = raft_types::RosterError<KvError>;

@@ -1,23 +1,9 @@
 //! Size of a cluster whose members are numbered from 0, and have their addresses from one pattern.
 
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
-
-use crate::api::ChangeError;
 
 /// Maximum size of a cluster.
 pub const CLUSTER_SIZE_MAX: u64 = 15;
-
-/// Service for the size, below `kv`. Only the leader answers.
-#[rpc_core::service(name = "kv")]
-pub trait KvSize {
-    /// Stores the size, and removes the members whose numbers are not below it (admin). Does not wait for the nodes
-    /// that are missing: each of them calls `take_place`.
-    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError>;
-
-    /// Makes a node the voter with its number, if the size includes that number (admin).
-    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError>;
-}
 
 /// Request for another size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

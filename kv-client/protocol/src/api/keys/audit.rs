@@ -1,26 +1,11 @@
-//! Changes and versions of keys with the user who made them. It is a separate service, because other programs
-//! implement [`KvStore`](crate::api::KvStore) as it is.
+//! Changes and versions of keys with the user who made them.
 //!
 //! The store knows the writer of a version since format level 6, and only while authentication is on.
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{At, KeyRange, KvError, VersionsReply, VersionsRequest};
-
-/// Service for changes and versions with their writers, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvAudit {
-    /// Returns the changes of keys after a revision without their values, or waits for one. Fails with
-    /// [`KvError::Compacted`] if some are no longer kept.
-    #[rpc(idempotent)]
-    async fn audit(&self, ctx: Ctx, request: AuditRequest) -> Result<AuditReply, KvError>;
-
-    /// As [`crate::api::KvStore::versions`], with the writer of each version.
-    #[rpc(idempotent)]
-    async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError>;
-}
+use crate::api::{At, KeyRange, VersionsReply};
 
 /// Request for the changes of keys after a revision. If there are none yet, the answer waits for one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,10 +1,9 @@
 //! Terms of a transaction that [`Transaction`] does not have: conditions on ranges, and the id of its lease.
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{CommitAnswer, CommitRequest, KeyRange, KvError};
+use crate::api::{CommitRequest, KeyRange};
 
 /// Terms of a [`Transaction`](crate::api::Transaction). With them, even empty ones, a key may be removed more than
 /// once: later operations do not find it any more.
@@ -29,12 +28,4 @@ pub struct CommitWithRequest {
     /// Terms.
     #[serde(rename = "t")]
     pub terms: Terms,
-}
-
-/// Service for transactions with terms, below `kv` beside [`crate::api::KvStore`].
-#[rpc_core::service(name = "kv")]
-pub trait KvTerms {
-    /// As [`crate::api::KvStore::commit`]. Fails with [`KvError::Denied`] until every member runs a version that
-    /// supports it.
-    async fn commit_with(&self, ctx: Ctx, request: CommitWithRequest) -> Result<CommitAnswer, KvError>;
 }

@@ -74,7 +74,7 @@ pub struct Lease {
     /// Number of keys that belong to the lease.
     #[serde(rename = "n")]
     pub count: u64,
-    /// Keys, if they were requested: the first [`crate::api::CHANGED_KEYS_MAX`]. [`crate::api::KvLeaseKeys`] has the others.
+    /// Keys, if they were requested: the first [`crate::api::CHANGED_KEYS_MAX`]. [`crate::api::Kv`] has the others.
     #[serde(rename = "k")]
     pub keys: Vec<Bytes>,
 }

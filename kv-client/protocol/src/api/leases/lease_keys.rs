@@ -1,19 +1,9 @@
-//! Keys of a lease, page by page. It is a separate service, because other programs implement
-//! [`KvStore`](crate::api::KvStore) as it is.
+//! Keys of a lease, page by page.
 
 use bytes::Bytes;
-use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Consistency, KvError};
-
-/// Service for the keys of a lease, below `kv`.
-#[rpc_core::service(name = "kv")]
-pub trait KvLeaseKeys {
-    /// Returns a page of the keys of a lease. Each page shows the state at its own time.
-    #[rpc(idempotent)]
-    async fn lease_keys(&self, ctx: Ctx, request: LeaseKeysRequest) -> Result<LeaseKeysReply, KvError>;
-}
+use crate::api::Consistency;
 
 /// Request for the keys of a lease, in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::Refusal;
-use kv_client::api::{KvExtensionsClient, MemberFault, MemberFaults, MemberFaultsRequest, Roster, Status};
+use kv_client::api::{KvNodeClient, MemberFault, MemberFaults, MemberFaultsRequest, Roster, Status};
 use rpc_core::driver::fault::Direction;
 use rpc_core::rpc::CallError;
 use serde::Serialize;
@@ -57,7 +57,7 @@ pub(super) async fn change(
             return Some((status.id, Ok(MemberFaults::default())));
         }
         let address = nodes::address(&context.client, &context.runtime, &node.name, deadline).await.ok()?;
-        let service: KvExtensionsClient = context.client.service(address);
+        let service: KvNodeClient = context.client.service(address);
         Some((status.id, service.member_faults(request(status.id)).deadline(deadline).await))
     });
 

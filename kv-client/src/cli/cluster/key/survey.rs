@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_client::api::{Denial, KeyUse, KvKeysClient, OLD_CLIENTS_MAX, UserFile};
+use kv_client::api::{Denial, KeyUse, KvNodeClient, OLD_CLIENTS_MAX, UserFile};
 use kv_client::terminal;
 use rpc_core::rpc::{CallError, Code};
 use serde::Serialize;
@@ -159,7 +159,7 @@ fn old_users(files: &[UserFile]) -> BTreeSet<String> {
 async fn ask(context: &Context, name: &str, timeout: Duration) -> Result<(SocketAddr, KeyUse), String> {
     let addresses = context.client.addresses(name).await.unwrap_or_default();
     let address = *addresses.first().ok_or("cannot resolve the name")?;
-    match KvKeysClient::new(context.remote(address)).key_use().timeout(timeout).await {
+    match KvNodeClient::new(context.remote(address)).key_use().timeout(timeout).await {
         Ok(used) => Ok((address, used)),
         Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => Err(Denial::NO_METHOD.to_owned()),
         Err(_) => Err("no answer".to_owned()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use kv_client::Endpoint;
 use kv_client::api::{
-    ChangeError, KvRosterClient, Learner, MemberChange, Roster, RosterChange, RosterError, peer_address,
+    ChangeError, KvClusterClient, Learner, MemberChange, Roster, RosterChange, RosterError, peer_address,
 };
 use kv_client::shell::quote;
 use kv_client::terminal;
@@ -150,7 +150,7 @@ async fn await_name(context: &Context, address: &str, node: u64) {
     let runtime = &context.runtime;
     let deadline = runtime.now() + NAME_TIME_MAX;
     let Ok(socket) = nodes::address(&context.client, runtime, address, deadline).await else { return };
-    let asked = KvRosterClient::new(context.remote(socket)).roster().timeout(LOOK_INTERVAL * 2).await;
+    let asked = KvClusterClient::new(context.remote(socket)).roster().timeout(LOOK_INTERVAL * 2).await;
     let Ok(own) = asked else { return };
     let Some(name) = own.of_node(node).map(|member| &member.name) else { return };
 

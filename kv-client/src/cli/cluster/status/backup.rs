@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::{BackupStatus, KvPastClient, Roster, Status};
+use kv_client::api::{BackupStatus, KvBackupClient, Roster, Status};
 use kv_client::terminal;
 use serde::Serialize;
 
@@ -41,7 +41,7 @@ impl Backups {
             let address =
                 nodes::address(&context.client, &context.runtime, &node.name, deadline).await.ok()?;
             let status =
-                KvPastClient::new(context.remote(address)).backup_status().deadline(deadline).once().await;
+                KvBackupClient::new(context.remote(address)).backup_status().deadline(deadline).once().await;
             Some((id, status.ok()?))
         });
         Self { leader, nodes: join_all(answers).await.into_iter().flatten().collect() }

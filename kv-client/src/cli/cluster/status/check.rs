@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join;
-use kv_client::api::{KvQuorumClient, Role, Roster, Status};
+use kv_client::api::{KvNodeClient, Role, Roster, Status};
 use kv_client::survey::{Description, Health, Verdict, disk_problem, has_quorum};
 
 use super::backup::Backups;
@@ -127,7 +127,7 @@ async fn is_led(context: &Context, asked: &[NodeAnswer<Status>], timeout: Durati
     let Ok(address) = nodes::address(&context.client, &context.runtime, &node.name, deadline).await else {
         return false;
     };
-    KvQuorumClient::new(context.remote(address)).reaches_quorum().deadline(deadline).await.unwrap_or(false)
+    KvNodeClient::new(context.remote(address)).reaches_quorum().deadline(deadline).await.unwrap_or(false)
 }
 
 /// Returns the reason why there is no quorum.

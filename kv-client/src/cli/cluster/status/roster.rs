@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{KvRosterClient, Learner, Roster, RosterMember, Status};
+use kv_client::api::{KvClusterClient, Learner, Roster, RosterMember, Status};
 use kv_client::terminal;
 
 use super::{address_of, reference};
@@ -30,7 +30,7 @@ pub(super) async fn ask_complete(
     let deadline = context.runtime.now() + timeout;
     let name = address_of(asked, status.id)?;
     let address = nodes::address(&context.client, &context.runtime, name, deadline).await.ok()?;
-    KvRosterClient::new(context.remote(address)).roster().deadline(deadline).await.ok()
+    KvClusterClient::new(context.remote(address)).roster().deadline(deadline).await.ok()
 }
 
 /// Returns one sentence for each member that receives the state, stays a learner, or has not started.

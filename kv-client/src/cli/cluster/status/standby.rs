@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client::api::{FollowPhase, FollowStatus, Following, KvFollowClient};
+use kv_client::api::{FollowPhase, FollowStatus, Following, KvStandbyClient};
 use kv_client::terminal;
 
 use crate::cli::common::context::Context;
@@ -21,7 +21,7 @@ pub(super) async fn ask(
     let node = node.ok_or(Unanswered)?;
     let address =
         nodes::address(&context.client, &context.runtime, node, deadline).await.map_err(|_| Unanswered)?;
-    match KvFollowClient::new(context.remote(address)).follow_status(true).deadline(deadline).once().await {
+    match KvStandbyClient::new(context.remote(address)).follow_status(true).deadline(deadline).once().await {
         Ok(status) => Ok((status.following.is_some() || status.fenced_for.is_some()).then_some(status)),
         Err(_) => Err(Unanswered),
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client::Refusal;
-use kv_client::api::{Denial, KvError, KvPastClient, PastPage, PastReply, PastRequest, Point};
+use kv_client::api::{Denial, KvBackupClient, KvError, PastPage, PastReply, PastRequest, Point};
 use rpc_core::rpc::{CallError, Code};
 
 use crate::cli::common::context::Context;
@@ -71,7 +71,7 @@ impl<'a> Past<'a> {
         let unreachable =
             |why: String| PastError::Refused(Refusal::Unreachable { detail: format!("{name}: {why}") });
         let address = nodes::address(client, runtime, name, runtime.now() + client.timeout()).await;
-        let node: KvPastClient = client.service(address.map_err(|why| unreachable(format!("{why:#}")))?);
+        let node: KvBackupClient = client.service(address.map_err(|why| unreachable(format!("{why:#}")))?);
         loop {
             match node.past_keys(request.clone()).timeout(client.timeout()).once().await {
                 Ok(PastReply::Page(page)) => return Ok(page),

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_backup::{Keep, Keys, Memory};
 use kv_client_protocol::api::{
-    At, Awaited, ChangesRequest, KeyRange, KvClient, KvExtensionsClient, KvStoreClient, OpenRequest,
-    Operation, Transaction, WaitRequest,
+    At, Awaited, ChangesRequest, KeyRange, KvClient, KvNodeClient, OpenRequest, Operation, Transaction,
+    WaitRequest,
 };
 use kv_client_requests::{Client, CommitOutcome};
 use raft_node::NodeConfig;
@@ -122,7 +122,7 @@ impl Site {
             |id| Awaited { id, keys: KeyRange::of_key(format!("w/{set}/{id}")), after: self.present() };
         let added = (0..count).map(range).collect();
         let request = WaitRequest { set, version: 0, added, dropped: Vec::new(), wait_ms: 0 };
-        KvExtensionsClient::new(self.peer.remote(address(1))).wait(request).timeout(SECOND).await.is_ok()
+        KvClient::new(self.peer.remote(address(1))).wait(request).timeout(SECOND).await.is_ok()
     }
 
     fn present(&self) -> At {
@@ -279,7 +279,7 @@ fn the_ranges_of_a_wait_set_are_charged_their_memory() {
 #[test]
 fn long_polls_are_charged_their_memory() {
     check_charge(1, async |site, count| {
-        let node = KvStoreClient::new(site.peer.remote(address(1)));
+        let node = KvClient::new(site.peer.remote(address(1)));
         let polls = (0..count).map(|n| {
             let keys = KeyRange::of_key(format!("w/{n}"));
             let request = ChangesRequest { keys, after: site.present(), wait_ms: 2_000, previous: false };
@@ -299,7 +299,7 @@ fn connections_are_charged_their_memory() {
         // The sockets exist in both runs.
         let peers: Vec<Peer> = (1_000..1_400).map(|port| peer_at(&site.world, port)).collect();
         for peer in &peers[..count as usize] {
-            KvClient::new(peer.remote(address(1))).status().timeout(SECOND).await.unwrap();
+            KvNodeClient::new(peer.remote(address(1))).status().timeout(SECOND).await.unwrap();
         }
         site.pass(1).await;
         CHARGED.set(site.charged("clients"));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kv_client_protocol::api::{Consistency, FollowStatus, KvError, KvFollowClient, LeasesRequest, Standby};
+use kv_client_protocol::api::{Consistency, FollowStatus, KvError, KvStandbyClient, LeasesRequest, Standby};
 
 use crate::follow;
 use crate::machine;
@@ -63,7 +63,7 @@ impl Running {
         let Some(leader) = node.leader_address().filter(|_| asks_leader && own.following.is_some()) else {
             return Ok(own);
         };
-        let leader = KvFollowClient::new(peer.remote(leader));
+        let leader = KvStandbyClient::new(peer.remote(leader));
         Ok(leader.follow_status(false).timeout(LEADER_TIMEOUT).once().await.unwrap_or(own))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use kv_client_protocol::api::{
-    CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvClient, KvError, MemberChange, Resized,
+    CLUSTER_SIZE_MAX, ChangeError, JoinReply, JoinRequest, KvError, KvNodeClient, MemberChange, Resized,
 };
 use raft_node::outcome::Consistency;
 use raft_node::status::{MemberStatus, Role};
@@ -143,7 +143,7 @@ impl<'a> Leader<'a> {
         while runtime.now() < patience {
             if let Some(socket) = self.running.node.address_of(address) {
                 let status =
-                    KvClient::new(self.running.peer.remote(socket)).status().deadline(patience).await;
+                    KvNodeClient::new(self.running.peer.remote(socket)).status().deadline(patience).await;
                 return status.ok().map(|status| status.incarnation);
             }
             runtime.sleep(LOOK_INTERVAL).await;

@@ -1,131 +1,51 @@
-//! Methods for operators, for other members, and for clusters that follow this one.
+//! Methods for members, sessions, alarms and snapshots.
 
-use bytes::Bytes;
 use kv_client_protocol::api::{
-    ChangeError, Changed, FollowOrder, FollowStatus, HttpAddress, InspectRequest, Inspected, JoinReply,
-    JoinRequest, KeyUse, KvError, KvFollow, KvHttp, KvKeys, KvLearners, KvRoster, KvSize, Learners,
-    MemberChange, MemberFaults, MemberFaultsRequest, MemberLoad, ResizeRequest, Resized, Roster,
-    RosterChange, RosterError,
+    ChangeError, Changed, EndSessions, JoinReply, JoinRequest, KvCluster, KvError, Learners, MemberChange,
+    ResizeRequest, Resized, Roster, RosterChange, RosterError, SESSIONS_LISTED_MAX, SessionTable,
+    SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
 };
-use kv_client_requests::UserKey;
 use kv_port::Error;
 use kv_port::alarm::Raised;
-use kv_port::source::{Pair, SourceError};
 use raft_node::host::Export;
-use rpc_core::rpc::{Ctx, Never};
+use rpc_core::rpc::Ctx;
 
 use crate::audit::AdminAction;
-use crate::follow;
-use crate::follow::cluster::{self, Answer, Followed, Question};
-use crate::follow::members::{MemberQuestion, StandbyMember};
 use crate::replica::{refusal, whole};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests;
 use crate::service::cluster::http::ELECTION_TIME;
 use crate::service::cluster::size::Leader;
-use crate::service::cluster::{admin, alarms, keys, load, roster};
-use crate::service::{Running, Service, answer_by};
-use crate::size::plan::{self, Admission};
+use crate::service::cluster::{admin, alarms, roster};
+use crate::service::keys::sessions;
+use crate::service::{Service, answer_by};
+use crate::size::plan;
+use crate::size::plan::Admission;
 
-impl KvFollow for Service {
-    // As the status of the node, it needs neither a right nor a quorum.
-    async fn follow_status(&self, ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError> {
-        let running = self.running.wait().await;
-        running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?;
-        running.relations(asks_leader).await
-    }
-
-    async fn follow_order(&self, ctx: Ctx, order: FollowOrder) -> Result<FollowStatus, KvError> {
-        let replaces = matches!(order, FollowOrder::Start { replace: true, .. });
-        let admitted = self.admit(&ctx, Operation::Follow { replaces }).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = follow::order(&running.follow, order, deadline);
-        admitted.serve_as(work, requests::ordered).await
-    }
-
-    async fn follow_inspect(&self, ctx: Ctx, request: InspectRequest) -> Result<Inspected, KvError> {
-        let admitted = self.admit(&ctx, Operation::Follow { replaces: false }).await?;
-        let running = admitted.running;
-        let work = async {
-            running.cluster()?;
-            follow::inspect(&running.follow, request).await
-        };
-        admitted.serve(work).await
-    }
-}
-
-impl Followed for Service {
-    async fn ask(&self, ctx: Ctx, pair: Pair, question: Question) -> Result<Answer, SourceError> {
-        self.check_sender(&ctx).map_err(|error| SourceError::Refused(error.to_string()))?;
-        let running = self.running.wait().await;
+impl KvCluster for Service {
+    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        if !matches!(question, Question::Alive) {
-            self.admit_follower(&ctx, running).await.map_err(source_error)?;
-        }
-
-        let is_open_poll = matches!(question, Question::Changes(_)) && !running.requires_users();
-        let answer = cluster::serve(&self.runtime, &running.node, pair, question, deadline).await?;
-        // Authentication may have been turned on during the wait, before these changes were made.
-        if is_open_poll && running.requires_users() {
-            self.admit_follower(&ctx, running).await.map_err(source_error)?;
-        }
-        Ok(answer)
-    }
-}
-
-impl StandbyMember for Service {
-    async fn ask(&self, ctx: Ctx, cluster: u128, question: MemberQuestion) -> Result<Option<Bytes>, KvError> {
-        self.check_sender(&ctx)?;
-        let running = self.running.wait().await;
-        running.check_cluster(cluster)?;
-        Ok(running.follow.answer(question))
-    }
-}
-
-impl KvHttp for Service {
-    async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
-        // The URL is known when the node runs.
-        self.running.wait().await;
-        Ok(HttpAddress { url: self.cluster.http_url.get().cloned() })
-    }
-}
-
-// Neither method needs a right or a quorum: the caller has proved a key, and learns no secret but that of all users.
-impl KvKeys for Service {
-    async fn key_use(&self, ctx: Ctx) -> Result<KeyUse, Never> {
-        let running = self.running.wait().await;
-        Ok(keys::key_use(&self.cluster.shown_keys, &self.workers, running, &ctx).await)
+        self.running.wait().await.recent_roster(&self.runtime, deadline).await
     }
 
-    async fn user_keys(&self, _ctx: Ctx) -> Result<String, Never> {
-        let keys = self.running.wait().await.peer.security().for_clients();
-        Ok(keys.as_ref().map(UserKey::cluster_keys_text).unwrap_or_default())
-    }
-}
-
-impl KvLearners for Service {
     async fn learners(&self, ctx: Ctx) -> Result<Learners, KvError> {
         let running = self.running.wait().await;
         let deadline = answer_by(self.runtime.now(), ctx.deadline);
         let learners = running.node.learners(deadline).await;
         Ok(Learners { learners: learners.map_err(|refused| refusal::of(refused, &running.node))? })
     }
-}
 
-impl KvRoster for Service {
-    async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        self.running.wait().await.recent_roster(&self.runtime, deadline).await
+    async fn member_change(&self, ctx: Ctx, change: MemberChange) -> Result<Changed, ChangeError> {
+        let changed = self.change_members_for((&ctx).into(), change).await;
+        changed.unwrap_or_else(|error| Err(ChangeError::Refused(error.into())))
     }
 
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
         let changed = self.change_roster_for((&ctx).into(), change).await;
         changed.unwrap_or_else(|error| Err(KvError::from(error).into()))
     }
-}
 
-impl KvSize for Service {
     async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError> {
         let action = AdminAction::Resize { size: request.size };
         let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
@@ -152,6 +72,30 @@ impl KvSize for Service {
             .serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, requests::members_changed)
             .await?
     }
+
+    async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError> {
+        let admitted = self.admit(&ctx, Operation::Sessions).await?;
+        let (running, count) = (admitted.running, request.count.min(SESSIONS_LISTED_MAX) as usize);
+        admitted.serve(async { Ok::<_, KvError>(running.node.sessions(count)) }).await
+    }
+
+    async fn end_sessions(&self, ctx: Ctx, which: EndSessions) -> Result<SessionsEnded, KvError> {
+        let admitted = self.admit(&ctx, Operation::EndSessions).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(sessions::end(running, which, deadline)).await
+    }
+
+    async fn snapshot(&self, ctx: Ctx) -> Result<SnapshotOffer, KvError> {
+        let admitted = self.admit(&ctx, Operation::Snapshot).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        admitted.serve(admin::snapshot(running, deadline)).await
+    }
+
+    async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError> {
+        let admitted = self.admit(&ctx, Operation::SnapshotPart).await?;
+        let running = admitted.running;
+        admitted.serve(admin::snapshot_part(running, request)).await
+    }
 }
 
 impl Service {
@@ -173,6 +117,19 @@ impl Service {
         admitted.serve_as(work, requests::members_changed).await
     }
 
+    /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.
+    pub(crate) async fn change_roster_for(
+        &self,
+        origin: Origin<'_>,
+        change: RosterChange,
+    ) -> Result<Result<Changed, RosterError>, Error> {
+        let admitted =
+            self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
+        let (running, deadline) = (admitted.running, admitted.deadline);
+        let work = roster::change_roster(running, change, deadline);
+        admitted.serve_as(work, requests::roster_changed).await
+    }
+
     /// Raises or disarms a stored alarm, in one attempt. Returns whether that was a change.
     pub(crate) async fn change_alarm(
         &self,
@@ -184,40 +141,6 @@ impl Service {
         let (running, deadline) = (admitted.running, admitted.deadline);
         let work = alarms::change(running, raised, is_raised, deadline);
         admitted.serve(work).await
-    }
-
-    pub(in crate::service) async fn serve_member_faults(
-        &self,
-        ctx: Ctx,
-        request: MemberFaultsRequest,
-    ) -> Result<MemberFaults, KvError> {
-        let admitted = self.admit(&ctx, Operation::Faults).await?;
-        let node = &admitted.running.node;
-        // A node without faults admits no such request.
-        let change = || self.cluster.faults.as_ref().map(|it| it.change(&self.runtime, node, request));
-        admitted.serve(async { Ok::<_, KvError>(change().unwrap_or_default()) }).await
-    }
-
-    /// Checks that this node may show its data to a follower, and obey its fence.
-    async fn admit_follower(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
-        // The data says whether authentication is on.
-        running.require_data(&self.runtime, answer_by(self.runtime.now(), ctx.deadline)).await?;
-        if self.admission.is_unproven(ctx, running) {
-            self.admit(ctx, Operation::Follow { replaces: false }).await?;
-        }
-        Ok(())
-    }
-
-    /// Checks that a client of the port may make the requests of operators.
-    pub(crate) async fn check_operator(&self, origin: Origin<'_>) -> Result<(), Error> {
-        self.admit(origin, Operation::Operate).await.map(drop)
-    }
-
-    /// Gives the space of deleted keys back to the file system.
-    pub(crate) async fn defragment(&self, origin: Origin<'_>) -> Result<(), Error> {
-        let admitted = self.admit(origin, Operation::Operate).await?;
-        let node = &admitted.running.node;
-        admitted.serve(async { node.defragment().await.map_err(Error::disk) }).await
     }
 
     /// Checks that a client may ask for a snapshot, as far as this node knows.
@@ -243,36 +166,6 @@ impl Service {
         // If the quorum is lost meanwhile, the next attempt must still find time.
         let deadline = deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
         admitted.serve(whole::only_whole(node, node.export(deadline))).await
-    }
-
-    /// Returns the last minute of this node to an operator.
-    pub(crate) async fn last_minute_for(&self, origin: Origin<'_>) -> Result<MemberLoad, Error> {
-        // The question is not counted, so that watching the load adds none.
-        self.check_operator(origin).await?;
-        let node = &self.running.wait().await.node;
-        let minute = self.admission.last_minute(self.runtime.now());
-        load::report(&self.workers, &self.watches, node, minute).await
-    }
-
-    /// Changes the roster, in one attempt. The inner error is the leader's reason against the change.
-    pub(crate) async fn change_roster_for(
-        &self,
-        origin: Origin<'_>,
-        change: RosterChange,
-    ) -> Result<Result<Changed, RosterError>, Error> {
-        let admitted =
-            self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = roster::change_roster(running, change, deadline);
-        admitted.serve_as(work, requests::roster_changed).await
-    }
-}
-
-/// Converts a refusal for a follower.
-fn source_error(error: Error) -> SourceError {
-    match error.auth() {
-        Some(_) => SourceError::Refused(error.to_string()),
-        None => SourceError::Unavailable(error.to_string()),
     }
 }
 

@@ -9,7 +9,8 @@ use rpc_core::rpc::Ctx;
 use crate::service::Service;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Origin, WriteId};
-use crate::service::users::auth::{self, ChangeAuth};
+use crate::service::users::auth;
+use crate::service::users::auth::ChangeAuth;
 
 impl KvAuth for Service {
     async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {

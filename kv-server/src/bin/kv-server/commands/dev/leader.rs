@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kv_client::api::KvClient;
+use kv_client::api::KvNodeClient;
 use kv_client::survey::Survey;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
@@ -20,7 +20,8 @@ const LEADERLESS_ROUNDS: u32 = 4;
 
 /// Prints the leader, and then each change. Never returns.
 pub(super) async fn report(runtime: &Runtime, addresses: &[SocketAddr], peer: &Peer) {
-    let nodes: Vec<KvClient> = addresses.iter().map(|address| KvClient::new(peer.remote(*address))).collect();
+    let nodes: Vec<KvNodeClient> =
+        addresses.iter().map(|address| KvNodeClient::new(peer.remote(*address))).collect();
     let mut reported_term = None;
     let mut leaderless_rounds = 0;
     loop {

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use kv_client::api::{CloseRequest, KvClient, KvError, OpenRequest};
+use kv_client::api::{CloseRequest, KvClient, KvError, KvNodeClient, OpenRequest};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::CallError;
@@ -25,9 +25,9 @@ pub(super) async fn first_write(
 ) -> anyhow::Result<()> {
     let peer = peer(runtime, security)?;
     let nonce = runtime.random_u128();
-    let nodes: Vec<KvClient> = addresses.iter().map(|address| KvClient::new(peer.remote(*address))).collect();
     'asking: loop {
-        for node in &nodes {
+        for remote in addresses.iter().map(|address| peer.remote(*address)) {
+            let node = KvClient::new(remote.clone());
             // All attempts have the same nonce: they open one session, however many of them are committed.
             match node.open_session(OpenRequest { nonce }).timeout(ANSWER).once().await {
                 Ok(opened) => {
@@ -38,7 +38,12 @@ pub(super) async fn first_write(
                 }
                 // With authentication and without a key, the port is for members only, and tells only its status.
                 Err(CallError::Method(KvError::Denied { .. })) => {
-                    if node.status().timeout(ANSWER).await.is_ok_and(|status| status.ready) {
+                    if KvNodeClient::new(remote)
+                        .status()
+                        .timeout(ANSWER)
+                        .await
+                        .is_ok_and(|status| status.ready)
+                    {
                         break 'asking;
                     }
                 }
