@@ -1,5 +1,5 @@
-//! Rules that this crate adds to openraft's, without I/O: bootstrapping and joining, nodes with old data,
-//! the lease of a leader, the age of the state, and the cluster clock.
+//! Rules that this crate adds to openraft's, without I/O: nodes with old data, the lease of a leader,
+//! the age of the state, and the cluster clock.
 //!
 //! This crate uses exactly openraft 0.10.2, because its patch releases change interfaces and timing. Messages
 //! between nodes have our own types. Votes, log ids and memberships on disk use openraft's serde form, so
@@ -21,9 +21,7 @@
 
 pub(crate) mod acks;
 pub(crate) mod clock;
-pub(crate) mod decision;
 pub(crate) mod freshness;
-pub(crate) mod introduction;
 pub(crate) mod lease;
 pub(crate) mod old_copy;
 pub(crate) mod witness;

@@ -5,7 +5,8 @@
 //! - `observe`: what a node reports
 //! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
 //! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
-//! - `consensus`, `startup`: rules that this crate adds to those of openraft, and the decision at a start
+//! - `consensus`: rules that this crate adds to those of openraft
+//! - `bootstrap`, `startup`: the decision at a start, and its types for the program that runs the node
 //! - `network`, `repair`: calls to other nodes, and the repair of damaged data from their copies
 //! - `lifecycle`: from an empty folder to a running Raft
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
@@ -25,6 +26,7 @@
 //! Nothing here knows keys, command lines or HTTP.
 
 mod background;
+mod bootstrap;
 pub mod config;
 mod consensus;
 mod lifecycle;

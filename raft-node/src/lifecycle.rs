@@ -1,13 +1,13 @@
 //! Lifecycle of a node: from an empty directory, through contact with other nodes, to a member with a running
 //! Raft, and its shutdown.
 //!
-//! `survey` asks the other nodes, and `course` acts on the [decision](crate::consensus::decision).
+//! `survey` asks the other nodes, and `course` acts on the [decision](crate::bootstrap::decision).
 //!
 //! Each change of the node's identity happens in a separate task, and is durable before it is visible.
 //! Only one change is made at a time. Raft does not exist before the node knows its cluster, so a node that
 //! must not vote cannot vote.
 //!
-//! This module serves no request, and leaves its decisions to `consensus`.
+//! This module serves no request, and leaves its decisions to `bootstrap`.
 
 mod admission;
 mod catch_up;
@@ -42,11 +42,11 @@ use self::health::Findings;
 use self::history::HistorySettings;
 use self::launch::IDENTITY_DELETED;
 pub(crate) use self::launch::raft_config;
+use crate::bootstrap::decision::facts::StartupSettings;
+use crate::bootstrap::decision::report::Reports;
+use crate::bootstrap::decision::verdict::{Decision, Wait};
 use crate::config::NodeConfig;
 use crate::consensus::clock::ClusterClock;
-use crate::consensus::decision::facts::StartupSettings;
-use crate::consensus::decision::report::Reports;
-use crate::consensus::decision::verdict::{Decision, Wait};
 use crate::consensus::freshness::Freshness;
 use crate::consensus::lease::RestartGuard;
 use crate::disk::Disk;

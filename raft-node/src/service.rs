@@ -27,8 +27,8 @@ use tokio::sync::oneshot;
 
 use self::snapshots::Incoming;
 use self::streams::{StreamName, Streams};
-use crate::consensus::decision::report::Via;
-use crate::consensus::introduction::Introduction;
+use crate::bootstrap::decision::report::Via;
+use crate::bootstrap::introduction::Introduction;
 use crate::consensus::lease::is_successor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::StateMachine;

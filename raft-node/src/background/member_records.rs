@@ -12,7 +12,7 @@ use futures_util::future::{join, join_all};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{ChangeMembers, ServerState};
 
-use crate::consensus::introduction::Introduction;
+use crate::bootstrap::introduction::Introduction;
 use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::plant;

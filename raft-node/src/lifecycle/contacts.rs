@@ -7,7 +7,7 @@ use std::io;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::consensus::introduction::Introduction;
+use crate::bootstrap::introduction::Introduction;
 use crate::consensus::old_copy::{Answers, Candidate, LogPosition, MemberRecords, Standing};
 use crate::disk::Store;
 use crate::storage::log::record::{decode_meta, encode_meta};

@@ -1,4 +1,4 @@
-//! Acts on the [decision](crate::consensus::decision): gathers its facts, and carries it out.
+//! Acts on the [decision](crate::bootstrap::decision): gathers its facts, and carries it out.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -9,11 +9,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::introduction::MEET_TIMEOUT;
 use super::{Lifecycle, Running};
-use crate::consensus::decision::comparison::Comparison;
-use crate::consensus::decision::facts::{Facts, RaftFacts};
-use crate::consensus::decision::report::Report;
-use crate::consensus::decision::verdict::{Decision, Join, Refusal, Wait};
-use crate::consensus::decision::{decide, successor};
+use crate::bootstrap::decision::comparison::Comparison;
+use crate::bootstrap::decision::facts::{Facts, RaftFacts};
+use crate::bootstrap::decision::report::Report;
+use crate::bootstrap::decision::verdict::{Decision, Join, Refusal, Wait};
+use crate::bootstrap::decision::{decide, successor};
 use crate::observe::status::{Phase, StopReason};
 use crate::outcome::Age;
 use crate::storage::ancestry::Ancestry;

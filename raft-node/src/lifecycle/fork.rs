@@ -3,7 +3,7 @@
 use raft_types::{Descent, Tip};
 
 use super::{Lifecycle, Running};
-use crate::consensus::introduction::Introduction;
+use crate::bootstrap::introduction::Introduction;
 use crate::consensus::old_copy::LogPosition;
 use crate::consensus::witness::Witness;
 use crate::plant;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use super::{Lifecycle, Running};
-use crate::consensus::decision::report::{Report, Via};
-use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
+use crate::bootstrap::decision::report::{Report, Via};
+use crate::bootstrap::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::consensus::old_copy::{LogPosition, MemberRecords, Voter, Voters};
 use crate::state::head::StateHead;
 use crate::state::registry::Registration;

@@ -8,8 +8,8 @@ use rpc_core::runtime::Instant;
 
 use super::introduction::MEET_TIMEOUT;
 use super::{Lifecycle, Running};
-use crate::consensus::decision::report::{Report, Via};
-use crate::consensus::introduction::Introduction;
+use crate::bootstrap::decision::report::{Report, Via};
+use crate::bootstrap::introduction::Introduction;
 use crate::consensus::old_copy::Standing;
 use crate::network::messages::{Denied, Header};
 

@@ -9,8 +9,8 @@ use rpc_core::rpc::Ctx;
 
 use super::Lifecycle;
 use super::introduction::{MEET_PAUSE, MEET_TIMEOUT};
-use crate::consensus::decision::report::Via;
-use crate::consensus::decision::verdict::{Decision, Wait};
+use crate::bootstrap::decision::report::Via;
+use crate::bootstrap::decision::verdict::{Decision, Wait};
 use crate::network::messages::Header;
 use crate::storage::identity::Transit;
 

@@ -2,7 +2,7 @@
 
 use rpc_core::runtime::Instant;
 
-use crate::consensus::introduction::{Introduction, MemberInfo, NodeInfo};
+use crate::bootstrap::introduction::{Introduction, MemberInfo, NodeInfo};
 use crate::storage::ancestry::{Predecessor, Source};
 use crate::storage::history::{Evidence, History, Relation};
 use crate::storage::identity::NodeName;

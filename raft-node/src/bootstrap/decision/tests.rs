@@ -11,7 +11,7 @@ use super::facts::{RaftFacts, StartupSettings};
 use super::report::{Report, Reports, Via};
 use super::verdict::{Obstacle, Refusal, Wait};
 use super::*;
-use crate::consensus::introduction::{MemberInfo, NodeInfo};
+use crate::bootstrap::introduction::{MemberInfo, NodeInfo};
 use crate::consensus::old_copy::LogPosition;
 use crate::state::contents::Contents;
 use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::report::Report;
-use crate::consensus::introduction::MemberInfo;
+use crate::bootstrap::introduction::MemberInfo;
 use crate::plant;
 use crate::state::memory::MemoryLimits;
 use crate::storage::ancestry::Predecessor;
