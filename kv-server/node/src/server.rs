@@ -15,7 +15,6 @@ use raft_node::status::{Phase, StopReason};
 use raft_node::{Node, NodeConfig};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::fault::{FaultySocket, LinkFaults};
-use rpc_core::driver::usage::Usage;
 use rpc_core::endpoint::Config;
 use rpc_core::peer::{PathError, Peer};
 use rpc_core::rpc::Services;
@@ -267,12 +266,6 @@ impl Server {
         )
     }
 
-    /// Adds the result of `usage` to the counters in the status: processor time and memory of the process.
-    /// Only for a process with a single node.
-    pub fn tell_usage(&self, usage: fn() -> Option<Usage>) {
-        self.service.cluster.tell_usage(usage);
-    }
-
     /// Adds changes of keys and rights that clients make through this node, and denied requests, to `log` from now on.
     /// Only the first call has an effect.
     pub fn audit(&self, log: Arc<dyn AuditLog>) {
@@ -286,13 +279,6 @@ impl Server {
     /// unlimited.
     pub fn limit_index(&self, size_max: usize) {
         self.service.memory.limit_keys(size_max as u64);
-    }
-
-    /// Sets the life of the tokens that this node makes and extends. Only the first call has an effect. Default: a day after
-    /// the last use.
-    #[doc(hidden)]
-    pub fn limit_tokens(&self, ttl: TokenTtl) {
-        let _ = self.service.users.token_ttl.set(ttl);
     }
 
     /// Raises the alarm NOSPACE when a write at this node would bring the keys and values above `size_max` bytes. Only the
@@ -312,13 +298,6 @@ impl Server {
     /// awaited after the start. Without a key, it does not keep out a program that poses as a member.
     pub fn serve_members_only(&self) {
         self.service.admission.set_members_only(MembersOnly::Always);
-    }
-
-    /// Lets the tasks of `runtime` serve requests, apart from consensus. Call this before anything is awaited after the
-    /// start. Default: the node's own runtime.
-    #[doc(hidden)]
-    pub fn use_workers(&self, runtime: Runtime) {
-        self.service.workers.set(runtime);
     }
 
     /// Returns the service, for the port in this process.
