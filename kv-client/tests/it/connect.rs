@@ -3,14 +3,13 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use kv_client::api::kv_services;
 use kv_client::{Client, ConnectError, WriteError};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::driver::{key_file, system};
 use rpc_core::peer::Peer;
 use rpc_core::security::{Security, SharedKey};
 
-use crate::support::played::{Manner, Table};
+use crate::support::played::{self, Manner, Table};
 
 /// Longer than any step of these tests.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -18,7 +17,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 fn start(table: &Table, security: Security) -> Peer {
     let runtime = system::runtime(tokio::runtime::Handle::current());
     let socket = UdpSocket::bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
-    Peer::builder(runtime).security(security).services(kv_services(table.node(1))).start(socket).unwrap()
+    Peer::builder(runtime).security(security).services(played::services(table, 1)).start(socket).unwrap()
 }
 
 #[tokio::test]
