@@ -4,7 +4,7 @@
 //! operators.
 
 #[doc(inline)]
-pub use kv_server_node::{audit, machine, measure, memory, offline, server};
+pub use kv_server_node::{audit, measure, memory, offline, server};
 #[doc(hidden)]
 pub use kv_server_node::{backup, folder, follow, plant, port, size, startup};
 

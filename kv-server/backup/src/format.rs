@@ -2,5 +2,4 @@
 
 pub(crate) mod name;
 pub(crate) mod origin;
-pub(crate) mod record;
 pub(crate) mod seal;

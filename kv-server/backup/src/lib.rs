@@ -1,6 +1,6 @@
 //! Internal to kv-server: the encrypted pieces of a backup, their catalogue, and where they are kept.
 //!
-//! A *piece* is a full snapshot or a segment of changes. Both are a sequence of [`Record`]s, cut into parts, and each
+//! A *piece* is a full snapshot or a segment of changes. Both are a sequence of [`Record`](kv_server_machine::record::Record)s, cut into parts, and each
 //! part is one object that never changes. The names of the objects say what they hold, so the listing of a
 //! [`Target`] is the [`Catalogue`]. A *chain* is a full snapshot with the segments that continue it.
 //!
@@ -34,7 +34,6 @@ pub use chains::fork::find_fork;
 pub use error::Error;
 pub use format::name::{Kind, Position, Series, hour_of};
 pub use format::origin::{Beginning, Origin};
-pub use format::record::{KeyVersion, Record};
 pub use format::seal::Keys;
 pub use hold::holding;
 pub use notice::Notice;

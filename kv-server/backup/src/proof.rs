@@ -1,6 +1,7 @@
 //! Finds a chain that can be restored: it is read in full, and damaged pieces are avoided if that is possible.
 
 use jiff::Timestamp;
+use kv_server_machine::record::Record;
 
 use crate::archive::Archive;
 use crate::chains::artifact::Artifact;
@@ -8,7 +9,6 @@ use crate::chains::catalogue::{Catalogue, Chain, Shortfall, Until};
 use crate::chains::clock;
 use crate::chains::fork::find_fork;
 use crate::error::Error;
-use crate::format::record::Record;
 use crate::notice::Notice;
 use crate::plant;
 use crate::reader::{Reached, Reader};

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use kv_server_machine::record::Record;
 
 use crate::archive::{Archive, MemoryCharge};
 use crate::chains::artifact::Artifact;
@@ -9,7 +10,6 @@ use crate::chains::catalogue::{Chain, Until};
 use crate::chains::clock;
 use crate::error::Error;
 use crate::format::name::{Kind, Position};
-use crate::format::record::Record;
 
 /// Records of one part.
 #[derive(Debug)]

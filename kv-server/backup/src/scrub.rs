@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
+use kv_server_machine::record::Record;
 use rpc_core::runtime::Instant;
 
 use crate::archive::Archive;
@@ -13,7 +14,6 @@ use crate::chains::artifact::Artifact;
 use crate::chains::catalogue::{Catalogue, Until};
 use crate::error::Error;
 use crate::format::name::Kind;
-use crate::format::record::Record;
 use crate::plant;
 use crate::proof::cause;
 

@@ -3,6 +3,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_server_machine::record::{KeyVersion, Record};
 use rpc_core::security::{KeySet, SharedKey};
 use rpc_core::sim::World;
 

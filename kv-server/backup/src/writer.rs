@@ -2,10 +2,11 @@
 
 use std::io;
 
+use kv_server_machine::record::Record;
+
 use crate::archive::{Archive, MemoryCharge, PART_SIZE_FULL};
 use crate::format::name::{Kind, Label, Part, Position, Series};
 use crate::format::origin::Origin;
-use crate::format::record::Record;
 
 /// Piece that is being uploaded. It holds one part in memory. Readers ignore the piece until it is finished.
 pub struct ArtifactWriter<'a> {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use kv_backup::{Archive, Keep, MemoryCharge};
 use kv_client_protocol::api::BackupStatus;
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::status::Role;
 use rpc_core::peer::Peer;
@@ -31,7 +32,6 @@ pub(crate) use self::lookup::Question;
 use self::progress::Progress;
 use self::uploader::Uploader;
 use self::verifier::Verifier;
-use crate::machine::KvMachine;
 use crate::memory::BackupLimits;
 use crate::replica::readiness;
 

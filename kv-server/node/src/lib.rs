@@ -2,8 +2,7 @@
 //!
 //! Modules, each of which uses only earlier ones:
 //! - `plant`, `memory`, `audit`: planted bugs, the division of a node's memory, and events for auditors
-//! - `machine`: the replicated state machine, with the table of format levels
-//! - `etcd_snapshot`: its state in snapshot files of etcd
+//! - `etcd_snapshot`: the state in snapshot files of etcd
 //! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
 //! - `backup`, `size`, `follow`: the leader's long work: backups, resizing, and following another cluster
 //! - `service`: the requests of clients. Its traits are the API for UDP
@@ -22,7 +21,6 @@ mod etcd_snapshot;
 pub mod folder;
 #[doc(hidden)]
 pub mod follow;
-pub mod machine;
 pub mod measure;
 pub mod memory;
 pub mod offline;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kv_server_machine::{KvMachine, compaction, keys, lease};
 use raft_node::Node;
 use raft_node::disk::Space;
 use raft_node::host::HistoryUse;
@@ -11,7 +12,6 @@ use raft_node::status::Status;
 use rpc_core::endpoint::Counters;
 use rpc_core::peer::Peer;
 
-use crate::machine::{KvMachine, compaction, keys, lease};
 use crate::replica::readiness;
 
 /// State and work of a node at one moment.

@@ -6,16 +6,17 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use kv_backup::{Batch, Reader, Record};
+use kv_backup::{Batch, Reader};
+use kv_server_machine::KvMachine;
+use kv_server_machine::auth::AccessRows;
+pub use kv_server_machine::record::import::{Imported, can_keep_lease, revision_for_lease};
+use kv_server_machine::record::replay::Replay;
+use kv_server_machine::record::{Record, replay};
 use raft_node::disk::{Disk, Files};
 use raft_node::offline::{self, Founded, Founder, Importer, Inspection, Losses, SnapshotStream};
 use rpc_core::runtime::Runtime;
 
 pub use crate::etcd_snapshot::EtcdUsers;
-use crate::machine::KvMachine;
-use crate::machine::auth::AccessRows;
-pub use crate::machine::import::{Imported, can_keep_lease, revision_for_lease};
-use crate::machine::replay::{self, Replay};
 use crate::server::StartError;
 
 type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, StartError>> + Send + 'a>>;

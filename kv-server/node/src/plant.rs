@@ -1,5 +1,10 @@
 //! Bugs that can be planted in the ways of the HTTP port, and in following ([`rpc_core::plant`]). Each changes one line.
 
+pub(crate) use kv_server_machine::plant::{
+    BOUND_BEFORE_SUM, FENCE_ONLY_AT_THE_DOOR, FENCE_RAISED_AGAIN, FOLLOWER_DROPS_LEASE,
+    FOLLOWER_SERVES_MIXTURE, FORCE_SKIPS_NOTHING, KEPT_LEASE_DROPPED, LEASE_LEAVES_KEY, STANDBY_ENDS_LEASES,
+    SWITCH_BEFORE_CAUGHT_UP, SWITCH_REPEATS_LEASE_IDS, SWITCH_SHORTENS_LEASES,
+};
 use rpc_core::plant::Bug;
 
 /// Bugs in the ways of the HTTP port.
@@ -35,9 +40,6 @@ pub const SWITCH_BUGS: [Bug; 9] = [
 /// Bugs of increments.
 pub const COUNTER_BUGS: &[Bug] = &[BOUND_BEFORE_SUM];
 
-pub(crate) const BOUND_BEFORE_SUM: Bug =
-    Bug::new("bound-before-sum", "the bounds of an increment are checked against the old value");
-
 /// Bugs of quotas.
 pub const QUOTA_BUGS: [Bug; 2] = [IN_FLIGHT_UNCOUNTED, QUOTA_BY_OLD_STATE];
 
@@ -68,29 +70,11 @@ pub(crate) const ETCD_UNFENCED: Bug =
 
 pub(crate) const SOURCE_TRUSTED: Bug =
     Bug::new("source-trusted", "a standby replaces its copy with that of a source that has another history");
-pub(crate) const FENCE_RAISED_AGAIN: Bug =
-    Bug::new("fence-raised-again", "a standby that returns raises the fence that an operator has lifted");
 pub(crate) const OLD_SITE_UNFENCED: Bug =
     Bug::new("old-site-unfenced", "after a forced switch, the old site takes writes when it returns");
 
 pub(crate) const FOLLOWER_READ_UNCONFIRMED: Bug =
     Bug::new("follower-read-unconfirmed", "a standby answers a linearizable read without asking its source");
-pub(crate) const FOLLOWER_SERVES_MIXTURE: Bug =
-    Bug::new("follower-serves-mixture", "a standby answers reads while it installs a new copy");
-pub(crate) const FOLLOWER_DROPS_LEASE: Bug =
-    Bug::new("follower-drops-lease", "a standby applies a put without the lease of its key");
-pub(crate) const STANDBY_ENDS_LEASES: Bug =
-    Bug::new("standby-ends-leases", "a standby or a fenced cluster ends leases by its own clock");
-pub(crate) const FENCE_ONLY_AT_THE_DOOR: Bug =
-    Bug::new("fence-only-at-the-door", "a write that was admitted before the fence is applied after it");
-pub(crate) const SWITCH_BEFORE_CAUGHT_UP: Bug =
-    Bug::new("switch-before-caught-up", "a switch does not wait for the last revisions of the fenced source");
-pub(crate) const SWITCH_SHORTENS_LEASES: Bug =
-    Bug::new("switch-shortens-leases", "after a switch, a lease counts from the time when it was copied");
-pub(crate) const SWITCH_REPEATS_LEASE_IDS: Bug =
-    Bug::new("switch-repeats-lease-ids", "after a switch, a lease gets an id that the source has given");
-pub(crate) const FORCE_SKIPS_NOTHING: Bug =
-    Bug::new("force-skips-nothing", "a forced switch continues with the next revision");
 
 pub(crate) const TXN_READ_UNCONFIRMED: Bug = Bug::new(
     "txn-read-unconfirmed",
@@ -100,15 +84,12 @@ pub(crate) const TXN_MISSES_OWN_WRITES: Bug =
     Bug::new("txn-misses-own-writes", "a range in a transaction does not see the writes before it");
 pub(crate) const PREVIOUS_AFTER_WRITE: Bug =
     Bug::new("previous-after-write", "the previous key of a put is read from the newest state of the node");
-pub(crate) const KEPT_LEASE_DROPPED: Bug =
-    Bug::new("kept-lease-dropped", "a put that should keep the lease of its key takes the key off it");
 pub(crate) const UNKNOWN_CALLED_REFUSED: Bug =
     Bug::new("unknown-called-refused", "the port refuses a write that may be in a log");
 pub(crate) const ATTEMPT_RENAMED: Bug =
     Bug::new("attempt-renamed", "the port repeats a write under a new sequence");
 pub(crate) const RENEWAL_NOT_PROPOSED: Bug =
     Bug::new("renewal-not-proposed", "a follower answers renewals from its own state");
-pub(crate) const LEASE_LEAVES_KEY: Bug = Bug::new("lease-leaves-key", "the first key of a lease outlives it");
 pub(crate) const EVENTS_BY_KEY: Bug = Bug::new("events-by-key", "the events of an answer are sorted by key");
 pub(crate) const WATCH_WAKES_LATE: Bug =
     Bug::new("watch-wakes-late", "a watch that had nothing to report goes on at the last change of a round");

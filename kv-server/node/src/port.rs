@@ -29,14 +29,15 @@ use kv_client_protocol::api::{
 };
 use kv_client_requests::load::ClusterLoad;
 use kv_client_requests::{Client, Token};
-use kv_port::alarm::Raised;
 use kv_port::history::{Compaction, KeysHash};
-use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
+use kv_port::txn::{Listing, Performed, Rest, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
     Answer, Commit, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View,
     Written, now,
 };
+use kv_server_machine::alarms::Raised;
+use kv_server_machine::txn::Txn;
 use rpc_core::runtime::BoxFuture;
 
 pub use self::handle::{PortNode, Process};

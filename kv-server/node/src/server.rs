@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kv_server_machine::KvMachine;
 use raft_node::command::{BODY_SIZE_MAX, HUGE_BODY_SIZE_MAX};
 use raft_node::disk::Disk;
 use raft_node::machine::HistoryLimits;
@@ -26,7 +27,6 @@ use self::opening::Opening;
 use crate::audit::AuditLog;
 use crate::follow::Follow;
 use crate::follow::cluster::MEMBER_LABEL;
-use crate::machine::KvMachine;
 use crate::measure::Measures;
 use crate::memory::{Buffers, MEMORY_DEFAULT, MESSAGE_SIZE_MAX, Shares};
 use crate::service::admit::access::tell_changes;

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client_protocol::api::{self, Hint, KvError, Status};
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use rpc_core::driver::fault::LinkFaults;
 use rpc_core::peer::Peer;
@@ -31,7 +32,6 @@ use self::users::{Logins, UsersState};
 use self::watches::{Watches, WatchesState};
 use crate::backup::Backups;
 use crate::follow::Follow;
-use crate::machine::KvMachine;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};

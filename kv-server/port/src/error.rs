@@ -4,6 +4,7 @@ use std::fmt;
 
 use kv_client_protocol::api::{AuthError, ChangeError, KvError, Standby, no_lease};
 use kv_client_requests::{Refusal, Token, TokenError};
+use kv_server_machine::rights::Denied;
 
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
 ///
@@ -76,6 +77,12 @@ impl Error {
 impl From<AuthError> for Error {
     fn from(error: AuthError) -> Self {
         Self::Auth { error, details: None }
+    }
+}
+
+impl From<Denied> for Error {
+    fn from(Denied { error, details }: Denied) -> Self {
+        Self::Auth { error, details }
     }
 }
 

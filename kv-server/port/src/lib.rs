@@ -8,8 +8,6 @@
 
 #![doc(hidden)]
 
-#[doc(hidden)]
-pub mod alarm;
 pub mod answers;
 mod error;
 pub mod history;

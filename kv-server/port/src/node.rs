@@ -15,13 +15,14 @@ use kv_client_protocol::api::{
 };
 use kv_client_requests::load::ClusterLoad;
 use kv_client_requests::{Client, TIMEOUT_DEFAULT, Token};
+use kv_server_machine::alarms::Raised;
+use kv_server_machine::txn::Txn;
 use rpc_core::runtime::BoxFuture;
 
-use crate::alarm::Raised;
 use crate::answers::Reader;
 use crate::error::{Error, MemberError, WriteError};
 use crate::history::{Compaction, KeysHash};
-use crate::txn::{Listing, Performed, Rest, Txn, TxnError};
+use crate::txn::{Listing, Performed, Rest, TxnError};
 use crate::watch::Subscription;
 
 /// Node to which a port belongs. The port has no other way to it.

@@ -5,8 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-pub use kv_backup::{KeyVersion, Record};
 use kv_etcd_file::{Role, User};
+use kv_server_machine::lease::SourceLease;
+use kv_server_machine::record::{KeyVersion, Record};
 use raft_types::Lineage;
 use serde::{Deserialize, Serialize};
 
@@ -118,20 +119,6 @@ pub struct Changes {
     pub is_whole: bool,
     /// As [`Head::lineage`], of a state that has these changes. It may be older than the present one.
     pub lineage: Lineage,
-}
-
-/// Lease of a source. Part of the log format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceLease {
-    /// Id; a negative one of etcd has the same bits.
-    #[serde(rename = "i")]
-    pub id: u64,
-    /// Time to live with which it was granted.
-    #[serde(rename = "t")]
-    pub ttl_ms: u64,
-    /// It does not end with its last key, whatever its id. That is true of all leases of etcd.
-    #[serde(rename = "o")]
-    pub outlives_keys: bool,
 }
 
 /// Users and roles of a source.

@@ -1,219 +1,177 @@
-//! Ranges and transactions with etcd's semantics. A single range, put or delete is a transaction of one operation.
+//! Answers to transactions. They may be larger than the memory: a long list of keys comes page by page.
 
-use std::ops::RangeInclusive;
+use std::fmt;
 
 use bytes::Bytes;
-use kv_client_protocol::api::{KeyRange, Relation, Wanted};
+use kv_client_protocol::api::Item;
+use rpc_core::runtime::BoxFuture;
 
-pub use self::answer::{Branch, Done, Listing, Pages, Performed, Ranged, Rest, TxnError, wire_size};
-pub use self::key_set::KeySet;
+use crate::answers::Reservation;
+use crate::error::WriteError;
 
-mod answer;
-mod key_set;
-
-/// Maximum number of comparisons and operations in a transaction, nested ones included. Part of the log format.
-pub const PARTS_MAX: usize = 32_768;
-
-/// Transaction. Its comparisons, nested ones included, see the state before it. Its ranges see the operations
-/// before them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Txn {
-    /// Comparisons that must all hold for `success`.
-    pub compare: Vec<Compare>,
-    /// Operations if all comparisons hold.
-    pub success: Vec<Op>,
-    /// Operations otherwise.
-    pub failure: Vec<Op>,
-}
-
-impl Txn {
-    /// Creates a transaction of one operation.
-    pub fn of(op: Op) -> Self {
-        Self { success: vec![op], ..Self::default() }
-    }
-
-    /// Returns the operations that are performed, given whether the comparisons hold.
-    pub fn branch(&self, held: bool) -> &[Op] {
-        if held { &self.success } else { &self.failure }
-    }
-
-    /// Returns the operations of both branches.
-    pub fn ops(&self) -> impl Iterator<Item = &Op> {
-        self.success.iter().chain(&self.failure)
-    }
-
-    /// Returns whether `test` is true of an operation in any branch, nested ones included.
-    pub fn any(&self, test: &impl Fn(&Op) -> bool) -> bool {
-        self.ops().any(|op| test(op) || matches!(op, Op::Txn(nested) if nested.any(test)))
-    }
-
-    /// Returns whether no branch changes keys.
-    pub fn is_read_only(&self) -> bool {
-        !self.any(&|op| matches!(op, Op::Put(_) | Op::Delete(_)))
-    }
-
-    /// Returns whether the transaction has only ranges that accept a state that may be out of date.
-    pub fn is_serializable(&self) -> bool {
-        // A transaction of comparisons alone has not asked for that.
-        self.ops().next().is_some() && self.ops().all(|op| matches!(op, Op::Range(it) if it.serializable))
-    }
-
-    /// Returns the size in bytes of the keys and values in the transaction.
-    pub fn size(&self) -> usize {
-        let of_compare = |compare: &Compare| match &compare.target {
-            Target::Value(value) => compare.keys.from.len() + value.len(),
-            _ => compare.keys.from.len(),
-        };
-        let of_op = |op: &Op| match op {
-            Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => keys.from.len(),
-            Op::Put(put) => put.key.len() + put.value.as_ref().map_or(0, Bytes::len),
-            Op::Txn(nested) => nested.size(),
-        };
-        self.compare.iter().map(of_compare).chain(self.ops().map(of_op)).sum()
-    }
-
-    /// Returns whether the transaction removes keys and sets none.
-    pub fn frees_space(&self) -> bool {
-        self.any(&|op| matches!(op, Op::Delete(_))) && !self.any(&|op| matches!(op, Op::Put(_)))
-    }
-}
-
-/// Comparison that must hold for every key in a range, or for a missing key if the range has none.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Compare {
-    /// Keys to compare.
-    pub keys: KeyRange,
-    /// Required relation of each key's property to `target`.
-    pub relation: Relation,
-    /// Property, and the value to compare it with.
-    pub target: Target,
-    /// Result at a recent revision. The node sets it before it proposes the transaction.
-    pub checked: Option<Checked>,
-}
-
-/// Result of a comparison at a revision. With it, a later comparison visits only the keys that have changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Checked {
-    /// Revision of the state that was compared.
+/// Result of a transaction.
+#[derive(Debug)]
+pub struct Performed {
+    /// Revision of the store after the transaction.
     pub revision: u64,
-    /// First key for which the comparison did not hold.
-    pub failing: Option<Bytes>,
+    /// Results of its operations.
+    pub branch: Branch,
 }
 
-/// Property of a key, with a value for it. The numbers are signed, as etcd compares them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
-    /// Number of writes since the key was created.
-    Version(i64),
-    /// Revision that created the key.
-    Created(i64),
-    /// Revision of the last write.
-    Modified(i64),
-    /// Value. The comparison never holds for a missing key.
-    Value(Bytes),
-    /// Id of the lease, or 0.
-    Lease(i64),
+/// Branch that was performed.
+#[derive(Debug)]
+pub struct Branch {
+    /// All comparisons held.
+    pub held: bool,
+    /// Result of each operation of the branch.
+    pub results: Vec<Done>,
 }
 
-/// Operation of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Op {
-    /// Reads keys.
-    Range(Range),
-    /// Sets a key.
-    Put(Put),
-    /// Removes keys.
-    Delete(Delete),
-    /// Performs a nested transaction.
-    Txn(Txn),
+/// Result of an operation. Its `revision` is that of the transaction if keys have been changed so far, and otherwise
+/// the one before.
+#[derive(Debug)]
+pub enum Done {
+    /// Keys were read.
+    Range(Ranged),
+    /// A key was set.
+    Put {
+        /// Revision after the operation.
+        revision: u64,
+        /// Key as it was before, if it existed and was requested.
+        previous: Listing,
+    },
+    /// Keys were removed.
+    Delete {
+        /// Revision after the operation.
+        revision: u64,
+        /// Number of the keys.
+        count: u64,
+        /// Keys as they were before, if they were requested.
+        previous: Listing,
+    },
+    /// A nested transaction was performed.
+    Txn(Branch),
 }
 
-/// Request for the keys in a range.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Range {
-    /// Keys to read.
-    pub keys: KeyRange,
-    /// Revision to read; `None` for the present one.
-    pub revision: Option<u64>,
-    /// Parts of the keys in the answer.
-    pub wanted: Wanted,
-    /// Maximum number of keys in the answer; `u64::MAX` if there is none.
-    pub limit: u64,
-    /// Order of the answer; `None` for ascending keys.
-    pub order: Option<Order>,
-    /// Revisions at which the keys in the answer were last written.
-    pub modified: RangeInclusive<i64>,
-    /// Revisions at which the keys in the answer were created.
-    pub created: RangeInclusive<i64>,
-    /// The state of the node is sufficient, even if it is out of date.
-    pub serializable: bool,
+/// Result of a range.
+#[derive(Debug)]
+pub struct Ranged {
+    /// Revision of the store, even if the range was read at an earlier one.
+    pub revision: u64,
+    /// Keys of the answer.
+    pub keys: Listing,
+    /// Number of keys in the range, regardless of limit and filters.
+    pub count: u64,
+    /// The limit has left keys out.
+    pub more: bool,
 }
 
-impl Range {
-    /// Creates a linearizable request for all keys in a range, with their values.
-    pub fn of(keys: KeyRange) -> Self {
-        Self {
-            keys,
-            revision: None,
-            wanted: Wanted::Values,
-            limit: u64::MAX,
-            order: None,
-            modified: 0..=i64::MAX,
-            created: 0..=i64::MAX,
-            serializable: false,
-        }
+/// List of keys, or what is left of one.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// First keys. In the answer itself, there may be none even if more follow.
+    pub items: Vec<Item>,
+    /// Memory of `items`, unless they are small. It must be dropped before `rest` is read.
+    pub reservation: Option<Reservation>,
+    /// Keys after them.
+    pub rest: Option<Rest>,
+}
+
+/// Keys of a list that were not read yet, for `Node::read_rest`. The node keeps their revision while this exists and is
+/// read in time.
+pub struct Rest {
+    /// Sum of their [`wire_size`].
+    pub size: u64,
+    /// Position in the list. Only the node uses it.
+    pub pages: Box<dyn Pages>,
+}
+
+/// Position in a list of keys.
+pub trait Pages: Send + Sync {
+    /// Returns the memory in bytes that the next page needs.
+    fn page_size(&self) -> usize;
+
+    /// Gives back all memory for answers that this holds, so that it may wait for more.
+    fn release(&mut self) {}
+
+    /// Reads the next page into a room of [`Pages::page_size`] bytes, on the thread of the node.
+    fn read(self: Box<Self>, reservation: Reservation) -> BoxFuture<Result<Listing, TxnError>>;
+}
+
+impl fmt::Debug for Rest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rest").field("size", &self.size).finish_non_exhaustive()
     }
 }
 
-/// Order of the keys in an answer. Keys with equal properties are ascending.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Order {
-    /// Property to sort by.
-    pub by: SortBy,
-    /// The greatest property comes first.
-    pub descending: bool,
-    /// Number of keys from the beginning of the range that take part; `u64::MAX` for all.
-    pub among: u64,
+impl Listing {
+    /// Returns the size in bytes of the keys and values in `items`.
+    pub fn loaded_size(&self) -> usize {
+        self.items.iter().map(|item| item.key.len() + item.value.as_ref().map_or(0, Bytes::len)).sum()
+    }
 }
 
-/// Property by which keys are sorted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SortBy {
-    /// The key itself.
-    Key,
-    /// Number of writes since the key was created.
-    Version,
-    /// Revision that created the key.
-    Created,
-    /// Revision of the last write.
-    Modified,
-    /// Value.
-    Value,
+impl Branch {
+    /// Returns the size in bytes of the keys that its ranges have yet to read.
+    #[doc(hidden)]
+    pub fn rest_size(&self) -> usize {
+        let size = |done: &Done| match done {
+            Done::Range(ranged) => ranged.keys.rest.as_ref().map_or(0, |rest| rest.size as usize),
+            Done::Put { .. } | Done::Delete { .. } => 0,
+            Done::Txn(nested) => nested.rest_size(),
+        };
+        self.results.iter().map(size).sum()
+    }
+
+    /// Returns the sum of [`Listing::loaded_size`] for all lists.
+    pub fn loaded_size(&self) -> usize {
+        let size = |done: &Done| match done {
+            Done::Range(Ranged { keys, .. })
+            | Done::Put { previous: keys, .. }
+            | Done::Delete { previous: keys, .. } => keys.loaded_size(),
+            Done::Txn(nested) => nested.loaded_size(),
+        };
+        self.results.iter().map(size).sum()
+    }
 }
 
-/// Request to set a key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Put {
-    /// Key to set.
-    pub key: Bytes,
-    /// New value; `None` keeps the value of the key, which must exist.
-    pub value: Option<Bytes>,
-    /// New lease, or 0 for none; `None` keeps the lease of the key, which must exist.
-    pub lease: Option<u64>,
-    /// Return the key as it was before.
-    pub previous: bool,
+/// Error of a transaction. Unless it says otherwise, the transaction had no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnError {
+    /// The node has refused the request, or the outcome of the write is **unknown**.
+    Node(WriteError),
+    /// A put keeps the value or the lease of a key that does not exist.
+    KeyNotFound,
+    /// A range asks for a revision that is no longer kept.
+    Compacted,
+    /// A range asks for a revision that does not exist yet.
+    FutureRevision,
+    /// The puts keep values of more than this many bytes.
+    KeepsTooMuch(usize),
+    /// More than this many deletes name a range.
+    TooManyRanges(usize),
+    /// The compared keys change faster than the node can compare them.
+    Outpaced,
+    /// The node lost the revision before the answer was read completely.
+    RevisionLost,
+    /// The transaction **is committed**, but the node lost the revision before it had read the answer.
+    Unanswered {
+        /// Revision of its changes.
+        revision: u64,
+    },
 }
 
-/// Request to remove the keys in a range.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Delete {
-    /// Keys to remove.
-    pub keys: KeyRange,
-    /// Return the keys as they were before.
-    pub previous: bool,
+impl<E: Into<WriteError>> From<E> for TxnError {
+    fn from(error: E) -> Self {
+        Self::Node(error.into())
+    }
 }
 
-/// Returns whether a range has room for exactly one key.
-pub fn is_one_key(KeyRange { from, to }: &KeyRange) -> bool {
-    to.as_ref().and_then(|to| to.strip_suffix(&[0])) == Some(from)
+/// Returns the size in bytes of a key in a list of etcd's messages. gRPC sends the size of an answer before it, and the
+/// node knows it without reading the values. `numbers` are the two revisions, the version and the lease.
+pub fn wire_size(key_size: usize, value_size: usize, numbers: [u64; 4]) -> usize {
+    // A field has a tag of one byte, and is left out if it is empty or 0.
+    let number = |number: u64| if number == 0 { 0 } else { 2 + number.ilog2() as usize / 7 };
+    let bytes = |size: usize| number(size as u64) + size;
+    bytes(bytes(key_size) + bytes(value_size) + numbers.into_iter().map(number).sum::<usize>())
 }

@@ -3,7 +3,8 @@
 use kv_client::CommitOutcome;
 use kv_client::api::Transaction;
 use kv_port::Node;
-use kv_port::txn::{Done, Op, Order, Range, SortBy, Txn, TxnError};
+use kv_port::txn::{Done, TxnError};
+use kv_server_machine::txn::{Op, Order, Range, SortBy, Txn};
 use raft_node::machine::HistoryLimits;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;

@@ -5,9 +5,10 @@ pub(crate) mod model;
 use bytes::Bytes;
 use kv_client::api::{Item, KeyRange};
 use kv_port::answers::AnswerMemory;
-use kv_port::txn::{Branch, Delete, Done, Listing, Op, Put, Range, Txn, TxnError, wire_size};
+use kv_port::txn::{Branch, Done, Listing, TxnError, wire_size};
 use kv_port::{Node, RequestContext};
 use kv_server::port::PortNode;
+use kv_server_machine::txn::{Delete, Op, Put, Range, Txn};
 
 use crate::support::cluster::{Cluster, key};
 use crate::support::txn::model::Whole;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
+use kv_server_machine::record::Record;
 use raft_types::Tip;
 
 use crate::archive::Archive;
 use crate::error::Error;
 use crate::format::name::{Kind, Part, Position};
 use crate::format::origin::Content;
-use crate::format::record::Record;
 
 /// Full snapshot or segment of changes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -67,7 +67,7 @@ pub(crate) const OPEN_BODY_SIZE_MAX: usize = 16 * 1024;
 pub(crate) const SMALL_BODY_SIZE_MAX: usize = 64 * 1024;
 /// Maximum number of elements in all lists of a request of etcd's API, nested ones included. Each list of a
 /// transaction has a lower limit, which is checked after decoding.
-pub(crate) const PARTS_MAX: usize = kv_port::txn::PARTS_MAX;
+pub(crate) const PARTS_MAX: usize = kv_server_machine::txn::PARTS_MAX;
 /// Time for which a large body waits for memory.
 pub(crate) const BODY_WAIT: Duration = Duration::from_secs(30);
 /// Maximum time in which a body must arrive, without the time for which it waits for memory.

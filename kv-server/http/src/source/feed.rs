@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use kv_port::source::{Changes, Feed, Record, Reply, SourceError};
+use kv_port::source::{Changes, Feed, Reply, SourceError};
+use kv_server_machine::record::Record;
 
 use super::channel::{Channel, LARGE_TIMEOUT, check_header};
 use super::connection::{Answers, Failure};

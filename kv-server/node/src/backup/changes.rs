@@ -5,15 +5,15 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_backup::{Position, Record};
+use kv_backup::Position;
+use kv_server_machine::KvMachine;
+use kv_server_machine::record::Record;
+use kv_server_machine::record::export::key_record;
 use raft_node::Node;
 use raft_node::host::{Note, Pin, PinError};
 use raft_node::machine::VersionsRead;
 use raft_node::offline::REVISION_STEP;
 use serde::{Deserialize, Serialize};
-
-use crate::machine::KvMachine;
-use crate::machine::export::key_record;
 
 /// Position after which a reader continues. The node keeps the later changes of keys as long as it can.
 pub(super) struct Cursor {

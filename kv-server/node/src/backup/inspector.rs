@@ -6,13 +6,13 @@ use std::time::Duration;
 use kv_backup::{
     Ancestors, Archive, Artifact, Beginning, Catalogue, Error, Origin, Position, Series, find_fork,
 };
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::outcome::Consistency;
 use raft_types::Descent;
 use rpc_core::runtime::Runtime;
 
 use super::changes::{contradicts, position_of};
-use crate::machine::KvMachine;
 
 /// Node with its target. Cheap to clone.
 #[derive(Clone)]

@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_backup::{Archive, Error, MemoryCharge, Reader, Record, Until, holding, prove};
+use kv_backup::{Archive, Error, MemoryCharge, Reader, Until, holding, prove};
 use kv_client_protocol::api::{
     PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
+use kv_server_machine::record::Record;
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;

@@ -9,8 +9,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-
-use crate::machine::auth::Password;
+use kv_server_machine::auth::Password;
 
 /// Returns the text for a stored password.
 pub(super) fn encode(password: &Password) -> Vec<u8> {

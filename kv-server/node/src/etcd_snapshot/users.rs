@@ -7,12 +7,12 @@ use std::io::{self, Read, Seek};
 use bytes::Bytes;
 use kv_client_protocol::api::{Access, KeyRange, NAME_SIZE_MAX, Permission, ROOT};
 use kv_etcd_file::{Reader, Role, User};
+use kv_server_machine::auth::{
+    AuthCommand, COUNT_MAX, PERMISSIONS_MAX, PERMISSIONS_SIZE_MAX, Password, USER_ROLES_MAX,
+};
 use rpc_core::runtime::Runtime;
 
 use super::{password, permission};
-use crate::machine::auth::{
-    AuthCommand, COUNT_MAX, PERMISSIONS_MAX, PERMISSIONS_SIZE_MAX, Password, USER_ROLES_MAX,
-};
 
 /// Users, roles and the setting of authentication in a snapshot of etcd, as far as this store can keep them.
 #[doc(hidden)]

@@ -5,11 +5,11 @@ use std::io::{self, BufWriter, Seek, Write};
 use std::path::Path;
 
 use kv_etcd_file::{KeyValue, Lease, Role, User, UserOptions, Writer};
+use kv_server_machine::auth;
+use kv_server_machine::record::export::{AuthRows, Exported};
 use raft_node::host::Export;
 
 use super::{password, permission};
-use crate::machine::auth;
-use crate::machine::export::{AuthRows, Exported};
 
 /// Writes the file in `folder`, and returns it at its beginning. It has no name, so it is gone when it is closed.
 /// Blocks on the disk, and ends early once `is_wanted` returns false.

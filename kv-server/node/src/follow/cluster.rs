@@ -11,9 +11,10 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kv_client_protocol::api::{Credentials, Denial, SourceConfig};
 use kv_port::source::{
-    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Record, Reply, Source,
-    SourceError, SourceLease,
+    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Reply, Source, SourceError,
 };
+use kv_server_machine::lease::SourceLease;
+use kv_server_machine::record::Record;
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{CallError, Code};

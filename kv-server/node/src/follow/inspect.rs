@@ -5,12 +5,12 @@ use std::io;
 use bytes::Bytes;
 use kv_client_protocol::api::{Finding, InspectRequest, Inspected, KvError, NextPage, SourceConfig};
 use kv_port::source::{Access, Depth, Head, KeyPage, Source, SourceError};
+use kv_server_machine::follow::KeyTotals;
 
 use super::difference::{Difference, compare, misfit};
 use super::memory_estimate::{index_size, memory_shortage};
 use super::standby::Follow;
 use crate::etcd_snapshot::EtcdUsers;
-use crate::machine::follow::KeyTotals;
 
 /// Inspects a page.
 ///
@@ -115,7 +115,7 @@ pub(super) async fn verify_page(
     let NextPage { revision, from, key_count, .. } = next;
     let page = source.keys(revision, from.clone()).await?;
     let compared = follow.node.load(|rows| {
-        let is_kept = rows.next_kept(revision) == revision && crate::machine::follow::is_whole(rows);
+        let is_kept = rows.next_kept(revision) == revision && kv_server_machine::follow::is_whole(rows);
         is_kept.then(|| compare(rows, revision, &from, &page)).transpose()
     });
     let disk = |error: io::Error| SourceError::Unavailable(format!("this node's disk failed: {error}"));

@@ -6,13 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kv_client_protocol::api::KvError;
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
-
-use crate::machine::KvMachine;
 
 /// Service of each node for the other members of its cluster.
 #[rpc_core::service(name = "standby")]

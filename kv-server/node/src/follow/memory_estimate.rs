@@ -1,7 +1,8 @@
 //! Estimate of the memory that a copy of the source needs.
 
+use kv_server_machine::follow::KeyTotals;
+
 use super::standby::Follow;
-use crate::machine::follow::KeyTotals;
 
 /// Returns about the size in bytes of the index of these keys.
 pub(super) fn index_size(keys: KeyTotals) -> u64 {

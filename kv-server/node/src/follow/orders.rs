@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
 use kv_port::source::{Depth, Presence, SourceError};
+use kv_server_machine::follow::{Command, Objection, Order, Outcome};
 use raft_node::offline::revisions_to_skip;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
@@ -13,7 +14,6 @@ use super::inspect::{denied, require_other};
 use super::members::MemberQuestion;
 use super::runner::start_if_due;
 use super::standby::Follow;
-use crate::machine::follow::{Command, Objection, Order, Outcome};
 use crate::replica::proposal;
 
 /// Commits an order, and returns the state after it.

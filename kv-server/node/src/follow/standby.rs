@@ -11,6 +11,8 @@ use kv_client_protocol::api::{
     FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby,
 };
 use kv_port::source::{Head, Pair, Presence, Source, SourceError};
+use kv_server_machine::follow::{Fence, Follower, OldSite, Relations};
+use kv_server_machine::{KvMachine, follow, rows_of};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::disk::Files;
@@ -26,8 +28,6 @@ use super::link::{Links, Outside};
 use super::members::{MemberQuestion, Members};
 use super::permit::FencePermit;
 use super::vault::Vault;
-use crate::machine::follow::{self, Fence, Follower, OldSite, Relations};
-use crate::machine::{KvMachine, rows_of};
 use crate::plant;
 use crate::replica::memory_budget::MemoryBudget;
 

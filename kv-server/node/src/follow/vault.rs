@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use kv_client_protocol::api::SourceConfig;
+use kv_server_machine::follow::Sealed;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::Files;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
@@ -21,7 +22,6 @@ use rpc_core::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
 use super::members::{MemberQuestion, Members};
-use crate::machine::follow::Sealed;
 
 /// Keys that one node has.
 pub(super) struct Vault {

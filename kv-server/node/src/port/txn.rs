@@ -3,8 +3,9 @@
 use futures_util::FutureExt;
 use kv_client_protocol::api::KvError;
 use kv_port::answers::Reader;
-use kv_port::txn::{Listing, Performed, Rest, Txn, TxnError};
+use kv_port::txn::{Listing, Performed, Rest, TxnError};
 use kv_port::{RequestContext, WriteError};
+use kv_server_machine::txn::Txn;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::host::{MemoryUse, index_size_of};
 
 use super::in_flight::{InFlight, Usage};
-use crate::machine::KvMachine;
 use crate::memory::{BackupLimits, Shares};
 
 mod backstop;

@@ -9,7 +9,7 @@
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
 //! | `WriteOp` | `kv-client/protocol/src/api/keys/write.rs` | sent by the client | the change, in a `WriteRequest` with the id of the write |
-//! | `KeyCommand` | `kv-server/node/src/machine/command/key_command.rs` | stored | the change as the state machine knows it, with its user before it |
+//! | `KeyCommand` | `kv-server/machine/src/command/key_command.rs` | stored | the change as the state machine knows it, with its user before it |
 //! | `ClientCommand` | `raft-node/src/state/client_command.rs` | sent to the leader | these bytes with the id of the write, still without the leader's time |
 //! | `Command` | `raft-node/type-config/src/command.rs` | stored | the content of the log entry |
 //! | `Proposal` | `raft-node/type-config/src/lib.rs` | given to openraft | its encoded bytes, which all nodes pass on as they are |
@@ -18,7 +18,7 @@
 //!
 //! | type | file | use | content |
 //! | --- | --- | --- | --- |
-//! | `CommandAnswer` | `kv-server/node/src/machine/command/key_command.rs` | stored | the effect on the keys, in a few bytes |
+//! | `CommandAnswer` | `kv-server/machine/src/command/key_command.rs` | stored | the effect on the keys, in a few bytes |
 //! | `Record` | `raft-node/type-config/src/command.rs` | stored | the settled outcome, as it is kept in the session table: applied or rolled back, the revision, and these bytes |
 //! | `Reply` | `raft-node/type-config/src/command.rs` | given to openraft | the result of any entry, which openraft returns to the proposal that waits |
 //! | `WriteOutcome` | `raft-node/src/outcome.rs` | returned by `Node::write` | also *refused* and *unknown*: there is no reply |
@@ -36,7 +36,11 @@ use kv_client_protocol::api::{
     Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
 use kv_port::Error;
-use kv_port::alarm::Alarm;
+use kv_server_machine as machine;
+use kv_server_machine::alarms::Alarm;
+use kv_server_machine::digest::Digest;
+use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
+use kv_server_machine::{CommandAnswer, KeyCommand, KvMachine, keys};
 use raft_node::Node;
 use raft_node::command::{BODY_SIZE_MAX, Record, Verdict};
 use raft_node::machine::VersionsRead;
@@ -46,9 +50,6 @@ use rpc_core::runtime::Instant;
 use serde::Serialize;
 
 use super::refusal;
-use crate::machine::digest::Digest;
-use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{self, CommandAnswer, KeyCommand, KvMachine, keys};
 
 // A client that respects the window of the protocol also respects that of the log.
 const _: () = assert!(kv_client_protocol::api::SEQUENCE_WINDOW <= raft_node::command::SEQUENCE_WINDOW);

@@ -4,12 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_server_machine::{KvMachine, keys, row_key};
 use parking_lot::Mutex;
 use raft_node::Node;
 use rpc_core::runtime::Instant;
 
 use super::in_flight::InFlight;
-use crate::machine::{KvMachine, keys, row_key};
 
 /// Limits of the existing keys that begin with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,12 +1,11 @@
 //! Claims that a node may make to clients: that its state is the cluster's, that it leads, and that it can serve.
 
 use kv_client_protocol::api::KvError;
+use kv_server_machine::KvMachine;
 use raft_node::startup::{Decision, Obstacle, Wait};
 use raft_node::status::{Phase, Role, Status};
 use raft_node::{Node, SERVING_LEVEL};
 use rpc_core::runtime::Instant;
-
-use crate::machine::KvMachine;
 
 /// Checks [`Node::has_data`]. Any other state says nothing about the cluster's keys, or about its users: an empty one has
 /// authentication off. Clients repeat a request with one of these errors, at another node if they know one.

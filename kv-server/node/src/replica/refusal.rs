@@ -2,11 +2,11 @@
 //! effect.
 
 use kv_client_protocol::api::{Hint, KvError, Limited};
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
 
 use super::readiness;
-use crate::machine::KvMachine;
 
 /// Time after which a client may retry when a limit is reached. Proposals in flight are answered sooner than
 /// this.

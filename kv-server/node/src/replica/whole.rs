@@ -1,11 +1,11 @@
 //! Snapshots of a cluster that may be a follower. While it installs a copy, its keys are a mixture of two states.
 
 use kv_client_protocol::api::{KvError, Standby};
+use kv_server_machine::{KvMachine, follow};
 use raft_node::Node;
 use raft_node::outcome::ReadError;
 
 use super::refusal;
-use crate::machine::{KvMachine, follow};
 
 /// Returns the snapshot that `take` makes, if the keys were whole all the time.
 ///

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use kv_server_machine::KvMachine;
 use raft_node::disk::Disk;
 use raft_node::resolver::KnownAddresses;
 use raft_node::{Boot, NodeConfig, Rescue, StartError};
@@ -15,7 +16,6 @@ use rpc_core::rpc::Services;
 use rpc_core::runtime::Runtime;
 
 use super::options::Options;
-use crate::machine::KvMachine;
 
 type Socket = Box<dyn DatagramSocket>;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_backup::{Keep, Keys, Target};
+use kv_server_machine::KvMachine;
 use raft_node::machine::HistoryLimits;
 use raft_node::startup::StartupSettings;
 use raft_node::{Node, Profile};
@@ -14,7 +15,6 @@ use tokio::sync::Notify;
 use crate::audit::AuditLog;
 use crate::backup::Schedule;
 use crate::follow::Outside;
-use crate::machine::KvMachine;
 use crate::memory::Shares;
 use crate::replica::quotas::PrefixQuota;
 use crate::service::Service;

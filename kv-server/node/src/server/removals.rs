@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kv_client_protocol::api::Standby;
+use kv_server_machine::{KvMachine, follow, lease};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;
@@ -16,7 +17,6 @@ use rpc_core::runtime::Runtime;
 
 use super::Server;
 use crate::audit::{AuditLog, Record, Removal, RemovedKey};
-use crate::machine::{KvMachine, follow, lease};
 use crate::service::keys::read;
 
 /// Time between two looks at the history.

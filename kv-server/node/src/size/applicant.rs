@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::{ChangeError, JoinReply, JoinRequest, KvClusterClient, KvError, KvNodeClient};
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::resolver::KnownAddresses;
 use raft_node::startup::Decision;
@@ -16,7 +17,6 @@ use rpc_core::runtime::Runtime;
 
 use super::SizeConfig;
 use crate::backup::Backups;
-use crate::machine::KvMachine;
 
 /// Node that asks for its place.
 pub(crate) struct Applicant {

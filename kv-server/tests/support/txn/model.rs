@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kv_client::api::{Item, KeyRange, Relation, Wanted};
 use kv_port::Error;
-use kv_port::txn::{Compare, Delete, Op, Order, Put, Range, SortBy, Target, Txn, TxnError};
+use kv_port::txn::TxnError;
+use kv_server_machine::txn::{Compare, Delete, Op, Order, Put, Range, SortBy, Target, Txn};
 use rpc_core::random::SeededRandom;
 
 /// Result of an operation with all its keys.

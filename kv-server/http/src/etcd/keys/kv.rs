@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
 use kv_client::api::{Item, KeyRange};
-use kv_port::txn::{Done, Listing, Op, Performed, Range, Rest, Txn, TxnError};
+use kv_port::txn::{Done, Listing, Performed, Rest, TxnError};
+use kv_server_machine::txn::{Op, Range, Txn};
 use rpc_core::runtime::BoxFuture;
 
 use super::{answer, request};

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use kv_client::api::{KEY_SIZE_MAX, KeyRange, KvError, Relation, Wanted, check_key};
-use kv_port::txn::{self, Delete, KeySet, Op, Order, Put, Range, SortBy, Target, Txn};
+use kv_server_machine::txn;
+use kv_server_machine::txn::{Delete, KeySet, Op, Order, Put, Range, SortBy, Target, Txn};
 
 use crate::etcd::message::compare::{CompareResult, CompareTarget};
 use crate::etcd::message::range_request::{SortOrder, SortTarget};

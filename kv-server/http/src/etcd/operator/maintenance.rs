@@ -2,7 +2,7 @@
 
 use kv_client::api::{ChangeError, MemberChange, Role};
 use kv_port::MemberError;
-use kv_port::alarm::{Alarm, Raised};
+use kv_server_machine::alarms::{Alarm, Raised};
 
 use super::cluster::ETCD_VERSION;
 use super::member;

@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use kv_backup::{Artifact, ArtifactWriter, Catalogue, Error, Keep, Kind, Notice, Position, Pruned, Pruner};
+use kv_server_machine::record::export;
 use raft_node::host::Export;
 use rpc_core::rpc::retry::Backoff;
 
@@ -12,7 +13,6 @@ use super::stream::{
 };
 use crate::backup::inspector::{Inspector, READ_TIMEOUT, Scrutiny};
 use crate::backup::progress::{Covered, Work};
-use crate::machine::export;
 use crate::replica::whole;
 
 pub(super) struct Snapshots<'a> {

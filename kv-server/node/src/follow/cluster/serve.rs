@@ -6,7 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::Standby;
-use kv_port::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, Record, SourceError};
+use kv_port::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, SourceError};
+use kv_server_machine::auth::AccessRows;
+use kv_server_machine::follow::{Command, Objection, Outcome, Relations, Step};
+use kv_server_machine::record::Record;
+use kv_server_machine::record::export::key_record;
+use kv_server_machine::{KvMachine, auth, follow, keys, lease, rows_of};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
@@ -14,10 +19,6 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::wire::{Answer, Question};
 use crate::backup::changes::{ChangeCursor, read_keys};
-use crate::machine::auth::{self, AccessRows};
-use crate::machine::export::key_record;
-use crate::machine::follow::{self, Command, Objection, Outcome, Relations, Step};
-use crate::machine::{KvMachine, keys, lease, rows_of};
 use crate::replica::{proposal, readiness, refusal};
 
 /// Answers a follower.

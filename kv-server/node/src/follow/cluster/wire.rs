@@ -1,7 +1,8 @@
 //! Requests of a follower to a cluster of this store. They need the cluster's key, or the rights of root.
 
 use bytes::Bytes;
-use kv_port::source::{Head, Pair, SourceError, SourceLease};
+use kv_port::source::{Head, Pair, SourceError};
+use kv_server_machine::lease::SourceLease;
 use raft_types::Lineage;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};

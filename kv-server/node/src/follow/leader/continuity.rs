@@ -3,14 +3,14 @@
 //! A source that has lost its data, or was restored, may have its old id. The follower then has the only good copy.
 
 use bytes::Bytes;
-use kv_port::source::Record;
+use kv_server_machine::record::Record;
+use kv_server_machine::record::replay::version_of;
+use kv_server_machine::row_key;
 use raft_node::machine::{Version, VersionsRead};
 use ring::digest::{SHA256, digest};
 
 use super::work::{Stop, Work};
 use crate::follow::difference::{Compared, Difference, compare};
-use crate::machine::replay::version_of;
-use crate::machine::row_key;
 
 /// Digest of a set of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

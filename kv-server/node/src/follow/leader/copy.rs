@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_server_machine::follow::{KeyTotals, NewCopy, Relations, Step};
 use raft_types::Descent;
 
 use super::continuity::{RecordsDigest, require_continuity};
@@ -10,7 +11,6 @@ use super::upkeep::copy_access;
 use super::work::{Chunk, Stop, Work, size_of};
 use crate::follow::difference::compare;
 use crate::follow::memory_estimate::memory_shortage;
-use crate::machine::follow::{KeyTotals, NewCopy, Relations, Step};
 use crate::plant;
 
 /// Makes a copy, or resumes an interrupted one, and waits until it is installed.

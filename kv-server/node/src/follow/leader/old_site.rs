@@ -2,11 +2,11 @@
 //! would then take writes beside its successor.
 
 use kv_port::source::SourceError;
+use kv_server_machine::follow::{OldSite, Step};
 use raft_node::offline::REVISION_STEP;
 
 use super::work::{Stop, Work};
 use crate::follow::standby::Follow;
-use crate::machine::follow::{OldSite, Step};
 
 /// Makes one attempt.
 pub(crate) async fn fence(follow: &Follow, site: OldSite) -> Result<(), Stop> {

@@ -8,14 +8,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_port::source::{Changes, Feed, Record, SourceError};
+use kv_port::source::{Changes, Feed, SourceError};
+use kv_server_machine::follow::{Part, Step};
+use kv_server_machine::record::Record;
+use kv_server_machine::record::replay::version_of;
+use kv_server_machine::{row_key, rows_of};
 use raft_node::machine::{RowSet, VersionsRead};
 use raft_types::Tip;
 
 use super::work::{CHUNK_COUNT_MAX, CHUNK_SIZE_MAX, Chunk, Stop, Work, size_of};
-use crate::machine::follow::{Part, Step};
-use crate::machine::replay::version_of;
-use crate::machine::{row_key, rows_of};
 
 /// Applies the source's revisions until something fails.
 pub(crate) async fn stream(work: &Work<'_>) -> Result<Infallible, Stop> {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use kv_port::source::{Access, LEASES_MAX, SourceError, SourceLease};
+use kv_port::source::{Access, LEASES_MAX, SourceError};
+use kv_server_machine::auth::AccessRows;
+use kv_server_machine::follow::{Fence, Step, UNKNOWN_TTL_MS};
+use kv_server_machine::lease::SourceLease;
+use kv_server_machine::{auth, lease};
 
 use super::work::{CHUNK_SIZE_MAX, Stop, Work};
 use crate::etcd_snapshot::EtcdUsers;
-use crate::machine::auth::{self, AccessRows};
-use crate::machine::follow::{Fence, Step, UNKNOWN_TTL_MS};
-use crate::machine::lease;
 
 /// Leases whose times to live are fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use kv_server_machine::{KvMachine, lease};
 use raft_node::Node;
 use rpc_core::driver::usage::Usage;
 use rpc_core::peer::Peer;
@@ -11,7 +12,6 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::MemoryBudget;
 use super::backstop::Backstop;
-use crate::machine::{KvMachine, lease};
 use crate::memory::{Shares, mebibytes_for};
 
 /// Time between two measurements.

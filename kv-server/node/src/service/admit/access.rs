@@ -20,9 +20,10 @@ use kv_client_protocol::api::{
     Operation as Step, OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
 use kv_port::Error;
-use raft_node::Node;
+use kv_server_machine::rights::Needs;
+use kv_server_machine::{KvMachine, auth, rights};
 use raft_node::machine::VersionsRead;
-use raft_node::outcome;
+use raft_node::{Node, outcome};
 use rpc_core::peer::{Peer, PeerInfo};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
@@ -31,8 +32,6 @@ use tokio::sync::Notify;
 
 use super::operation::{Confirmation, Operation};
 use crate::follow::start_if_due;
-use crate::machine::rights::{self, Needs};
-use crate::machine::{KvMachine, auth};
 use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service};
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv_client_protocol::api::{Expect, KeyRange, KvError, WriteOp};
-use kv_port::txn::is_one_key;
+use kv_server_machine::txn::is_one_key;
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;

@@ -10,7 +10,8 @@ use kv_client_protocol::api::{
     Transaction, WriteOp,
 };
 use kv_port::Error;
-use kv_port::txn::{self, Done, Op, Txn};
+use kv_port::txn::Done;
+use kv_server_machine::txn::{Op, Txn};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
@@ -237,7 +238,7 @@ fn collect(transaction: Transaction, branch: Option<&Branch>, changes: &mut Vec<
 }
 
 /// As [`collect`], for a transaction with etcd's semantics.
-fn collect_txn(txn: &Txn, branch: Option<&txn::Branch>, changes: &mut Vec<KeyChange>) {
+fn collect_txn(txn: &Txn, branch: Option<&kv_port::txn::Branch>, changes: &mut Vec<KeyChange>) {
     let ops: Vec<_> = match branch {
         Some(branch) => txn.branch(branch.held).iter().collect(),
         None => txn.ops().collect(),
@@ -264,16 +265,17 @@ fn is_denial(error: AuthError) -> bool {
 #[cfg(test)]
 mod tests {
     use kv_client_protocol::api::Condition;
+    use kv_server_machine::txn::Put;
 
     use super::*;
 
     #[test]
     fn a_transaction_of_etcd_has_the_changes_of_its_branches() {
-        let put = |key: &'static str| Op::Put(txn::Put { key: key.into(), ..txn::Put::default() });
+        let put = |key: &'static str| Op::Put(Put { key: key.into(), ..Put::default() });
         let nested = Txn { failure: vec![put("b")], ..Txn::of(put("a")) };
         let whole = Txn { failure: vec![put("c")], ..Txn::of(Op::Txn(nested)) };
-        let failed = Done::Txn(txn::Branch { held: false, results: Vec::new() });
-        let held = txn::Branch { held: true, results: vec![failed] };
+        let failed = Done::Txn(kv_port::txn::Branch { held: false, results: Vec::new() });
+        let held = kv_port::txn::Branch { held: true, results: vec![failed] };
         for (txn_branch, expected) in [(Some(&held), &["b"][..]), (None, &["a", "b", "c"])] {
             let effect = Subject::Txn(whole.clone()).effect(&Answer { txn_branch, ..Answer::OK });
             let Some(Effect::Changed { changes, .. }) = effect else { panic!("{effect:?}") };

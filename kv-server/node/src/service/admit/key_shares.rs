@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use kv_client_protocol::api::{self, LoadCounts, Transaction, WriteOp};
-use kv_port::txn::{Op, Txn};
+use kv_server_machine::txn::{Op, Txn};
 
 use super::labels::Label;
 use super::operation::Operation;

@@ -6,12 +6,12 @@ use kv_client_protocol::api::{
     TtlEventsRequest, WaitRequest, WriteOp, check_key,
 };
 use kv_port::Error;
-use kv_port::txn::{Op, Put, Txn};
+use kv_server_machine as machine;
+use kv_server_machine::rights::Needs;
+use kv_server_machine::txn::{Op, Put, Txn};
 
 use super::admission::Load;
 use crate::audit::AdminAction;
-use crate::machine;
-use crate::machine::rights::Needs;
 
 // The state machine must never refuse a command that is within the limits of the protocol.
 const _: () = assert!(kv_client_protocol::api::KEY_SIZE_MAX <= machine::KEY_SIZE_MAX);

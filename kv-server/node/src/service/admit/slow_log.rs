@@ -4,13 +4,13 @@ use std::mem;
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use kv_server_machine::KvMachine;
 use parking_lot::Mutex;
 use raft_node::Node;
 use rpc_core::runtime::Instant;
 
 use super::admission::Load;
 use super::recent::Ended;
-use crate::machine::KvMachine;
 
 const THRESHOLD_DEFAULT: Duration = Duration::from_millis(500);
 /// Minimum time between two lines.

@@ -10,6 +10,7 @@ use kv_client_protocol::api::{
     Traced,
 };
 use kv_client_requests::survey;
+use kv_server_machine::{KvMachine, compaction};
 use raft_node::backup::Backup;
 use raft_node::host::HistoryUse;
 use raft_node::machine::StateMachine;
@@ -23,7 +24,6 @@ use rpc_core::runtime::{Instant, Runtime};
 use super::ClusterState;
 use super::faults::Faults;
 use crate::audit::Fault;
-use crate::machine::{KvMachine, compaction};
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::{readiness, refusal, whole};
 use crate::service::admit::AdmissionState;

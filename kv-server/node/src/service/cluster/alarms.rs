@@ -1,13 +1,13 @@
 //! Alarms for clients of etcd. Those for a full disk or memory describe the present, and end with their reason. Those of
-//! an operator and of the quota are [stored](crate::machine::alarms).
+//! an operator and of the quota are [stored](kv_server_machine::alarms).
 
 use std::time::Duration;
 
 use kv_port::Error;
-use kv_port::alarm::Raised;
+use kv_server_machine::alarms;
+use kv_server_machine::alarms::{Change, Raised};
 use rpc_core::runtime::{Instant, Runtime};
 
-use crate::machine::alarms::{self, Change};
 use crate::replica::memory_budget::MemoryBudget;
 use crate::service::Running;
 use crate::service::admit::access;

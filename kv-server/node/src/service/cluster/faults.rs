@@ -7,13 +7,12 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{Member, MemberFault, MemberFaults, MemberFaultsRequest};
 use kv_client_requests::survey::{Effect, Injected};
+use kv_server_machine::KvMachine;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::status::Phase;
 use rpc_core::driver::fault::{Direction, LinkFaults, LinkPolicy};
 use rpc_core::runtime::{Instant, Runtime};
-
-use crate::machine::KvMachine;
 
 /// Link faults of a node that allows them. Cheap to clone.
 #[derive(Clone)]

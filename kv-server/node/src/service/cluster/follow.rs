@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kv_client_protocol::api::{Consistency, FollowStatus, KvError, KvStandbyClient, LeasesRequest, Standby};
+use kv_server_machine as machine;
 
 use crate::follow;
-use crate::machine;
 use crate::service::Running;
 use crate::service::admit::operation::Operation;
 

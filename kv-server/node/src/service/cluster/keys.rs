@@ -5,13 +5,13 @@ use std::io;
 use std::sync::Arc;
 
 use kv_client_protocol::api::{KeyUse, OLD_CLIENTS_MAX, OldClient, UserFile};
+use kv_server_machine::{KvMachine, auth};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use rpc_core::peer::PeerInfo;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::{Identity, KeyId, PublicKey};
 
-use crate::machine::{KvMachine, auth};
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::service::Running;
 

@@ -3,18 +3,17 @@
 use kv_client_protocol::api::{MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
 use kv_client_requests::load::{busiest_clients, busiest_prefixes};
 use kv_port::Error;
+use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::minute::Summary;
 use raft_node::timings::Stage;
 
 use super::admin::microseconds;
-use crate::machine::KvMachine;
 use crate::replica::readiness;
 use crate::replica::workers::Workers;
-use crate::service::Running;
 use crate::service::admit::recent::LastMinute;
-use crate::service::aside;
 use crate::service::watches::WatchesState;
+use crate::service::{Running, aside};
 
 /// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
 const ROWS_MAX: usize = 100;

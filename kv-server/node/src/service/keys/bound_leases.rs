@@ -3,10 +3,9 @@
 //! The state machine knows such a lease by its id, which a node chooses here.
 
 use kv_client_protocol::api::{KvError, Terms};
+use kv_server_machine::{KvMachine, lease};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
-
-use crate::machine::{KvMachine, lease};
 
 /// Returns the terms of a transaction whose new lease belongs to one key.
 pub(super) fn terms(runtime: &Runtime, node: &Node<KvMachine>) -> Result<Terms, KvError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Terms, Transaction};
 use kv_port::{Commit, Error, Grant};
+use kv_server_machine::native_txn::{Rejection, TransactionCommand, uses_plain};
 use raft_node::command::Record;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -12,7 +13,6 @@ use super::prepare::Proposed;
 use super::results::Settled;
 use super::write::{Write, WriteContext};
 use super::{bound_leases, results};
-use crate::machine::native_txn::{Rejection, TransactionCommand, uses_plain};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::access;

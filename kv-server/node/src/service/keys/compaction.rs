@@ -1,14 +1,14 @@
-//! Compactions that clients of etcd's API request: see [`crate::machine::compaction`].
+//! Compactions that clients of etcd's API request: see [`kv_server_machine::compaction`].
 
 use kv_client_protocol::api::KvError;
 use kv_port::Error;
 use kv_port::history::Compaction;
+use kv_server_machine::compaction;
+use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use raft_node::command::Record;
 
 use super::prepare::Proposed;
 use super::write::{Write, WriteContext};
-use crate::machine::compaction;
-use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::operation::Operation;

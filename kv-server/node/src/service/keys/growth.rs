@@ -7,11 +7,11 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{Attach, Increments, KeyRange, Operation, Transaction, WriteOp};
-use kv_port::txn::{Op, Put, Txn};
+use kv_server_machine::keys;
+use kv_server_machine::keys::PLAIN_SIZE_FULL;
+use kv_server_machine::native_txn::frees_space;
+use kv_server_machine::txn::{Op, Put, Txn};
 use raft_node::machine::VersionsRead;
-
-use crate::machine::keys::{self, PLAIN_SIZE_FULL};
-use crate::machine::native_txn::frees_space;
 
 /// Maximum number of deleted keys that are set off against the puts of their branch.
 const DELETED_MAX: usize = 1_024;

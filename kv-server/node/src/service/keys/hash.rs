@@ -9,13 +9,13 @@ use flate2::Crc;
 use kv_client_protocol::api::KvError;
 use kv_port::history::KeysHash;
 use kv_port::{Error, RequestContext};
+use kv_server_machine::keys::Found;
+use kv_server_machine::{compaction, keys};
 use raft_node::host::{Compacted, PinError};
 use raft_node::machine::{Version, VersionsRead};
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
-use crate::machine::compaction;
-use crate::machine::keys::{self, Found};
 use crate::replica::refusal;
 use crate::service::admit::admission::Load;
 use crate::service::admit::origin::Origin;

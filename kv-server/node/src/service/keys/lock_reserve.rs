@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kv_server_machine::row_key;
 use parking_lot::Mutex;
 use rpc_core::runtime::Instant;
 
 use super::growth::{Effect, Effects};
-use crate::machine::row_key;
 use crate::service::Running;
 
 /// Number of candidates of locks and elections that a node admits into a full index.

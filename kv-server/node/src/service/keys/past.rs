@@ -9,13 +9,13 @@ use bytes::Bytes;
 use kv_client_protocol::api::{
     KeyRange, KvError, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
+use kv_server_machine::keys::PLAIN_SIZE_FULL;
+use kv_server_machine::{KvMachine, compaction, follow, keys};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::backup::{Backups, Question};
-use crate::machine::keys::{self, PLAIN_SIZE_FULL};
-use crate::machine::{KvMachine, compaction, follow};
 use crate::service::Running;
 
 pub(in crate::service) async fn read_past(

@@ -11,14 +11,14 @@ use kv_client_protocol::api::{
     PAGE_KEYS_MAX, PAGE_SIZE_FULL, RangeReply, RangeRequest, ReadReply, ReadRequest, Versioned,
     VersionsReply, VersionsRequest, Wanted,
 };
-use kv_port::txn::is_one_key;
+use kv_server_machine::keys::{Found, PLAIN_SIZE_FULL};
+use kv_server_machine::lease::EXPIRY_WRITER;
+use kv_server_machine::txn::is_one_key;
+use kv_server_machine::{compaction, follow, keys, row_key};
 use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
 use rpc_core::runtime::Instant;
 
-use crate::machine::keys::{self, Found, PLAIN_SIZE_FULL};
-use crate::machine::lease::EXPIRY_WRITER;
-use crate::machine::{compaction, follow, row_key};
 use crate::replica::refusal;
 use crate::service::Running;
 use crate::service::admit::access;

@@ -8,14 +8,14 @@ use kv_client_protocol::api::{
     Wanted, no_lease,
 };
 use kv_port::Error;
-use kv_port::alarm::Alarm;
+use kv_server_machine::alarms::Alarm;
+use kv_server_machine::native_txn::{Path, Rejection, TransactionAnswer};
+use kv_server_machine::{CHANGED_KEYS_MAX, keys};
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
 
 use super::read::{Page, reach_own};
-use crate::machine::native_txn::{Path, Rejection, TransactionAnswer};
-use crate::machine::{CHANGED_KEYS_MAX, keys};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::requests::Answer;

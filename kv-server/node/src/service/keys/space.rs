@@ -7,13 +7,13 @@ use bytes::Bytes;
 use kv_client_protocol::api::{
     KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse,
 };
+use kv_server_machine::{keys, row_key};
 use raft_node::host::RowSpace;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use super::limits::Space;
-use crate::machine::{keys, row_key};
 use crate::service::Running;
 use crate::service::admit::access;
 

@@ -4,13 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use kv_client_protocol::api::KvError;
-use kv_port::alarm::Alarm;
+use kv_server_machine::alarms::{Alarm, Change, Kind};
+use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
+use kv_server_machine::{KvMachine, alarms};
 use raft_node::Node;
 use rpc_core::runtime::Instant;
 
-use crate::machine::KvMachine;
-use crate::machine::alarms::{self, Change, Kind};
-use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::in_flight::{Charge, InFlight, Usage};
 use crate::replica::proposal;
 use crate::service::Running;

@@ -5,9 +5,8 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 use kv_client_protocol::api::{LeaseKeysReply, PAGE_SIZE_FULL};
+use kv_server_machine::lease;
 use raft_node::machine::VersionsRead;
-
-use crate::machine::lease;
 
 pub(in crate::service) fn page(
     rows: &dyn VersionsRead,

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
+use kv_server_machine::{CHANGED_KEYS_MAX, follow, lease};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Read;
 use rpc_core::runtime::Instant;
 
-use crate::machine::{CHANGED_KEYS_MAX, follow, lease};
 use crate::service::Running;
 
 pub(crate) async fn list(

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{KvError, Login};
 use kv_port::{Error, RENEWALS_MAX};
+use kv_server_machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
+use kv_server_machine::{KvMachine, lease, sender};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
@@ -18,8 +20,6 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::oneshot;
 
 use super::LeasesState;
-use crate::machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
-use crate::machine::{KvMachine, lease, sender};
 use crate::plant;
 use crate::replica::proposal;
 use crate::service::Running;

@@ -5,12 +5,12 @@ use std::io;
 use kv_client_protocol::api::{
     At, ChangeId, KeyRange, KvError, Login, TtlEvent, TtlEventsReply, TtlEventsRequest,
 };
+use kv_server_machine::lease::EXPIRY_WRITER;
+use kv_server_machine::{compaction, follow, row_key};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
-use crate::machine::lease::EXPIRY_WRITER;
-use crate::machine::{compaction, follow, row_key};
 use crate::service::Running;
 use crate::service::admit::access::may_read_range;
 use crate::service::keys::read::reach;

@@ -6,7 +6,7 @@ use kv_client_protocol::api::{
     SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
 };
 use kv_port::Error;
-use kv_port::alarm::Raised;
+use kv_server_machine::alarms::Raised;
 use raft_node::host::Export;
 use rpc_core::rpc::Ctx;
 

@@ -9,6 +9,9 @@ use kv_client_protocol::api::{
     NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
 use kv_port::Error;
+use kv_server_machine::auth::{AuthCommand, Settings, User};
+use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
+use kv_server_machine::{auth, follow};
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
@@ -17,9 +20,6 @@ use rpc_core::runtime::{Instant, Runtime};
 use super::passwords::Checked;
 use super::tokens::{Signer, TokenTtl};
 use super::{Logins, UsersState, passwords};
-use crate::machine::auth::{self, AuthCommand, Settings, User};
-use crate::machine::follow;
-use crate::machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use crate::replica::{proposal, refusal};
 use crate::service::Running;
 use crate::service::admit::operation::Operation;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
+use kv_server_machine::KvMachine;
+use kv_server_machine::auth::AuthCommand;
+use kv_server_machine::native_txn::TransactionCommand;
+use kv_server_machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use rpc_core::runtime::Runtime;
 
 use super::tokens::TokenTtl;
-use crate::machine::KvMachine;
-use crate::machine::auth::AuthCommand;
-use crate::machine::native_txn::TransactionCommand;
-use crate::machine::token_ends::{EXTENDED_MAX, Extension, TokenId};
 use crate::replica::{proposal, readiness};
 
 /// Tokens that are being extended, or wait for that. One task runs while there are any.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use kv_client_protocol::api::{AuthError, Caller, KvError, Login};
 use kv_client_requests::Token;
 use kv_port::Error;
+use kv_server_machine::rights::Needs;
+use kv_server_machine::{auth, rights, token_ends};
 use raft_node::machine::VersionsRead;
 
 use super::Logins;
 use super::tokens::{self, Claim, Signer, TokenTtl};
-use crate::machine::rights::{self, Needs};
-use crate::machine::{auth, token_ends};
 use crate::replica::readiness;
 use crate::service::Running;
 use crate::service::admit::access;
@@ -145,7 +145,7 @@ impl Logins<'_> {
     pub(crate) fn check_login(&self, login: &Login) -> Result<(), Error> {
         let running = self.running.get().ok_or(KvError::NoQuorum)?;
         let checked = running.node.look(|rows, _| rights::check(rows, login, &Needs::Keys(Vec::new())));
-        checked.map_err(Error::disk)?
+        Ok(checked.map_err(Error::disk)??)
     }
 
     /// Waits until the user of an open stream is removed, and returns the reason for the client. Until then, the token of

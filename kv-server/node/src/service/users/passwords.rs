@@ -11,6 +11,7 @@ use std::time::Duration;
 use argon2::{Algorithm, Argon2, Params, Version};
 use bytes::Bytes;
 use kv_client_protocol::api::{Credentials, KvError};
+use kv_server_machine::auth::Password;
 use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use rpc_core::runtime::{Instant, Runtime};
@@ -18,7 +19,6 @@ use subtle::ConstantTimeEq;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::guesses::{Fingerprint, Guesses};
-use crate::machine::auth::Password;
 
 /// Checker of passwords at this node.
 pub(crate) struct Passwords {

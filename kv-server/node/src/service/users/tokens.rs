@@ -5,23 +5,22 @@
 //! name in base 64 . change that made the password . end in seconds since 1970 . signature in base 64
 //! ```
 //! The signature is HMAC-SHA-256 over the cluster and all before it. A token ends with its time, unless its use has
-//! [extended](crate::machine::token_ends) that, with a new password of its user, and when authentication is turned off.
+//! [extended](kv_server_machine::token_ends) that, with a new password of its user, and when authentication is turned off.
 
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use kv_client_requests::Token;
+use kv_server_machine::auth::Settings;
+use kv_server_machine::token_ends::TokenId;
 use ring::hmac;
-
-use crate::machine::auth::Settings;
-use crate::machine::token_ends::TokenId;
 
 /// Contents of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) id: TokenId,
-    /// [`User::since`](crate::machine::auth::User::since) when the token was made.
+    /// [`User::since`](kv_server_machine::auth::User::since) when the token was made.
     pub(crate) since: u64,
 }
 

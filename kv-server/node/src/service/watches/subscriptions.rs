@@ -24,6 +24,8 @@ use std::time::Duration;
 use kv_client_protocol::api::{Caller, KeyRange, Login, Standby};
 use kv_port::Error;
 use kv_port::watch::{Position, Selection, Update, Watch};
+use kv_server_machine::rights::Needs;
+use kv_server_machine::{compaction, follow, rights};
 use raft_node::host::{Compacted, Pin};
 use rpc_core::runtime::BoxFuture;
 
@@ -35,8 +37,6 @@ use self::registry::{NewWatch, Next, Turn, WatchId};
 pub(crate) use self::source::Source;
 use self::source::{check_kept, compacted};
 use crate::follow::fenced;
-use crate::machine::rights::{self, Needs};
-use crate::machine::{compaction, follow};
 use crate::plant;
 use crate::replica::readiness;
 use crate::service::admit::admission::Client;

@@ -5,14 +5,15 @@ use std::vec;
 
 use kv_client_protocol::api::{At, KeyRange, Wanted};
 use kv_port::answers::Reader;
-use kv_port::txn::{Branch, Delete, Done, Listing, Op, Put, Range, Ranged, Txn, TxnError};
+use kv_port::txn::{Branch, Done, Listing, Ranged, TxnError};
+use kv_server_machine::etcd_txn::unreadable;
+use kv_server_machine::txn::{Delete, Op, Put, Range, Txn};
 use rpc_core::runtime::Instant;
 
 use super::reading::Reading;
 use super::selection::Allowance;
 use super::view::{Changes, View};
 use super::{listing, refused, sorting};
-use crate::machine::etcd_txn::unreadable;
 use crate::plant;
 use crate::service::Running;
 use crate::service::keys::read;

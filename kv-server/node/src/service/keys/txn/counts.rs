@@ -10,11 +10,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
+use kv_server_machine::follow::Relations;
+use kv_server_machine::{keys, rows_of};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::machine::VersionsRead;
-
-use crate::machine::follow::Relations;
-use crate::machine::{keys, rows_of};
 
 /// Maximum number of marks. Each further one displaces the oldest.
 const MARKS_MAX: usize = 1_024;

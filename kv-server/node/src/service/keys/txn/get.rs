@@ -1,7 +1,8 @@
 //! Range that asks for the present value of one key. One look at the state answers it, without a pin or memory for pages.
 
 use kv_client_protocol::api::{KvError, Wanted};
-use kv_port::txn::{Branch, Done, Listing, Op, Performed, Range, Ranged, Txn, is_one_key};
+use kv_port::txn::{Branch, Done, Listing, Performed, Ranged};
+use kv_server_machine::txn::{Op, Range, Txn, is_one_key};
 use raft_node::outcome::{Consistency, Read};
 use rpc_core::runtime::Instant;
 

@@ -8,14 +8,15 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use kv_client_protocol::api::Wanted;
 use kv_port::answers::Reservation;
-use kv_port::txn::{Listing, Pages, Range, Ranged, Rest, TxnError, is_one_key};
+use kv_port::txn::{Listing, Pages, Ranged, Rest, TxnError};
+use kv_server_machine::txn::{Range, is_one_key};
+use kv_server_machine::walk::{Effort, Visited};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::BoxFuture;
 
 use super::reading::Reading;
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
-use crate::machine::walk::{Effort, Visited};
 
 /// Number of pages between two that one member serves, up to which it need not count the rest of a list again.
 const PAGES_SKIPPED_MAX: u64 = 16;

@@ -7,16 +7,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
 use kv_port::Error;
-use kv_port::txn::{Checked, Compare, Op, Target, Txn, TxnError};
+use kv_port::txn::TxnError;
+use kv_server_machine::KvMachine;
+use kv_server_machine::etcd_txn::compare;
+use kv_server_machine::txn::{Checked, Compare, Op, Target, Txn};
+use kv_server_machine::walk::{Effort, Visited, Walked};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
 use raft_node::machine::{Version, VersionsRead};
 
 use super::counts::Counts;
 use super::view::View;
-use crate::machine::KvMachine;
-use crate::machine::etcd_txn::compare;
-use crate::machine::walk::{Effort, Visited, Walked};
 
 /// Size in bytes of a page. A page has at least one key, and may be larger for it.
 pub(super) const PAGE_SIZE: usize = 256 << 10;

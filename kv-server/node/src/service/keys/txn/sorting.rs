@@ -11,14 +11,15 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_port::answers::{Reader, Reservation};
-use kv_port::txn::{Listing, Order, Pages, Range, Ranged, Rest, SortBy, TxnError};
+use kv_port::txn::{Listing, Pages, Ranged, Rest, TxnError};
+use kv_server_machine::txn::{Order, Range, SortBy};
+use kv_server_machine::walk::{Effort, VALUE_COST, Visited};
 use raft_node::machine::{Version, VersionsRead};
 use rpc_core::runtime::BoxFuture;
 
 use super::reading::{PAGE_SIZE, Reading};
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
-use crate::machine::walk::{Effort, VALUE_COST, Visited};
 
 /// Memory of a key in a window besides its bytes and its value, with the free space in the nodes of the map.
 const ENTRY_OVERHEAD: usize = 2 * size_of::<(Rank, Entry)>();

@@ -7,11 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
-use kv_port::txn::{KeySet, Put};
+use kv_server_machine::keys;
+use kv_server_machine::txn::{KeySet, Put};
+use kv_server_machine::walk::{Effort, VALUE_COST, Visited, Visitor, Walked, step, walk};
 use raft_node::machine::{Version, VersionsRead};
-
-use crate::machine::keys;
-use crate::machine::walk::{Effort, VALUE_COST, Visited, Visitor, Walked, step, walk};
 
 /// Keys of a range at a revision.
 #[derive(Clone)]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use kv_client_protocol::api::{KvError, Standby};
 use kv_port::Error;
 use kv_port::watch::Position;
+use kv_server_machine::{KvMachine, auth, compaction, follow};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::host::{Pin, PinError};
@@ -20,7 +21,6 @@ use tokio::task::yield_now;
 
 use super::pages::{LOOKED_AT_MAX, Wanted, each_change};
 use super::registry::Registry;
-use crate::machine::{KvMachine, auth, compaction, follow};
 use crate::plant;
 use crate::service::admit::admission::Admission;
 use crate::service::admit::labels::Sender;

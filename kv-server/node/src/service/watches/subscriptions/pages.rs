@@ -1,19 +1,18 @@
 //! Changes of a range of keys in the history: their division into pages, and the reading of a page.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::mem;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client_protocol::api::{CHANGED_KEYS_MAX, Change, KeyRange};
 use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
+use kv_server_machine::keys::Found;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};
 
-use crate::machine::keys::Found;
 use crate::plant;
 use crate::service::keys::read::item;
 

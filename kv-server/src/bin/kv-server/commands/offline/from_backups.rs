@@ -10,8 +10,8 @@ use kv_backup::{Archive, Catalogue, Proof, Reader, Series, Until, holding, prove
 use kv_client::api::Point;
 use kv_client::calendar::rfc3339;
 use kv_client::point;
-use kv_server::machine::KvMachine;
 use kv_server::offline;
+use kv_server_machine::KvMachine;
 use raft_node::machine::StateMachine;
 use raft_node::offline::{Founded, describe_restore};
 use rpc_core::runtime::Runtime;
@@ -26,7 +26,6 @@ use crate::config::{FounderArgs, FounderConfig, backup_location};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
 use crate::process::output::print;
-
 use crate::process::runtime::run;
 
 /// Flags that select a state in the backups.

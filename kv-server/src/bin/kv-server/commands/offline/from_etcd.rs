@@ -8,9 +8,9 @@ use std::{fmt, io};
 
 use kv_client::api::KEY_SIZE_MAX;
 use kv_etcd_file::{KeyValue, Lease, Reader};
-use kv_server::machine::HUGE_VALUE_SIZE_MAX;
 use kv_server::offline::{self, EtcdUsers, Imported, revision_for_lease};
 use kv_server::server::StartError;
+use kv_server_machine::HUGE_VALUE_SIZE_MAX;
 use raft_node::disk::Disk;
 use raft_node::offline::{Founded, Founder};
 use raft_node::startup::Source;

@@ -1,0 +1,246 @@
+//! Effects of an operator's orders on a follower, and of a follower's fence on its source.
+
+use std::io;
+
+use kv_client_protocol::api::{FollowPhase, Switched};
+use raft_node::machine::{Moment, VersionedRows, VersionsRead};
+use raft_node::offline::REVISION_STEP;
+
+use super::command::{Objection, Order, Outcome};
+use super::{Fence, Follower, OldSite, Relations, SOURCE_KEY, copied, forget_source, set_secrets, write};
+use crate::levels::LEVEL_LINEAGE;
+use crate::{auth, keys, lease, plant};
+
+/// Performs an order. A refused one changes nothing.
+pub(super) fn perform(
+    rows: &mut dyn VersionedRows,
+    moment: &Moment,
+    relations: &mut Relations,
+    order: Order,
+) -> io::Result<Outcome> {
+    if let Some(objection) = objection(rows, relations, &order)? {
+        return Ok(Outcome::Refused(objection));
+    }
+    relations.order_count += 1;
+    relations.epoch += 1;
+    match (order, &mut relations.follower) {
+        (Order::Start { config, source, revision, members, replace, secrets, .. }, _) => {
+            write(rows, SOURCE_KEY, &config)?;
+            set_secrets(rows, secrets.as_ref())?;
+            start(relations, source, revision, members, replace);
+            if let Some(follower) = &mut relations.follower {
+                follower.is_given_up |= replace && moment.level >= LEVEL_LINEAGE;
+            }
+        }
+        (Order::Switch, Some(follower)) if follower.phase == FollowPhase::Following => {
+            follower.phase = FollowPhase::Switching;
+            follower.fence = Fence::MaybeRaised;
+            follower.has_tried_fence = false;
+        }
+        (Order::Abort, Some(follower)) if is_switching(follower) => follower.phase = FollowPhase::Following,
+        (Order::Finish, Some(_)) => become_independent(rows, moment, relations, None)?,
+        (Order::Force(skipped), Some(_)) => become_independent(rows, moment, relations, Some(skipped))?,
+        (Order::ForceAndFence { skipped, successor }, Some(follower)) => {
+            relations.old_site = Some(OldSite { cluster: follower.source, successor });
+            become_independent(rows, moment, relations, Some(skipped))?;
+        }
+        (Order::Unfence, _) => {
+            if moment.level >= LEVEL_LINEAGE && !plant::FENCE_RAISED_AGAIN.is_planted() {
+                relations.lifted_for = relations.fenced_for.or(relations.lifted_for);
+            }
+            lift_fence(rows, relations)?;
+            settle_old_site(rows, relations)?;
+        }
+        // The order was given before.
+        (Order::Switch | Order::Abort | Order::Finish | Order::Force(_) | Order::ForceAndFence { .. }, _) => {
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+fn objection(rows: &dyn VersionsRead, relations: &Relations, order: &Order) -> io::Result<Option<Objection>> {
+    let is_forced = matches!(order, Order::Force(_) | Order::ForceAndFence { .. });
+    Ok(match (order, &relations.follower) {
+        (Order::Start { .. }, _) => objection_to_start(rows, relations, order)?,
+        (Order::Unfence, _) => None,
+        // Any step of a switch may be repeated after its end.
+        (_, None) if relations.switched.is_some() && *order != Order::Abort => None,
+        (_, None) => Some(Objection::NotFollowing),
+        (Order::Switch, Some(follower)) if matches!(follower.phase, FollowPhase::Halted(_)) => {
+            Some(Objection::IsHalted)
+        }
+        (Order::Switch, Some(follower))
+            if (follower.needs_copy || !follower.has_copy) && !is_switching(follower) =>
+        {
+            Some(Objection::NoCopy)
+        }
+        (Order::Finish, Some(follower)) if follower.phase != FollowPhase::Ready => Some(Objection::NotReady),
+        (_, Some(_)) if is_forced && relations.staging.is_installing() => Some(Objection::IsBusy),
+        (_, Some(follower)) if is_forced && !follower.has_copy => Some(Objection::NoCopy),
+        (_, Some(_)) => None,
+    })
+}
+
+fn objection_to_start(
+    rows: &dyn VersionsRead,
+    relations: &Relations,
+    order: &Order,
+) -> io::Result<Option<Objection>> {
+    let &Order::Start { source, revision, own_revision, replace, .. } = order else { return Ok(None) };
+    let same = relations.follower.as_ref().filter(|follower| follower.source == source);
+    if own_revision > revision || same.is_none() && rows.span().newest > revision {
+        return Ok(Some(Objection::IsAhead));
+    }
+    if same.is_some() && !replace {
+        return Ok(same.filter(|follower| follower.is_diverged).map(|_| Objection::HasData));
+    }
+    // A cluster that has handed over to the source has nothing that the source did not get, unless that was forced to
+    // take over before it had caught up. It has skipped revisions then.
+    let has_skipped = revision >= rows.span().newest.saturating_add(REVISION_STEP);
+    let may_be_replaced = replace || relations.fenced_for == Some(source) && !has_skipped;
+    Ok(if relations.follower.as_ref().is_some_and(is_switching) {
+        Some(Objection::IsSwitching)
+    } else if !keys::are_adopted(rows) || relations.staging.is_installing() {
+        Some(Objection::IsBusy)
+    } else if !may_be_replaced && has_data(rows)? {
+        Some(Objection::HasData)
+    } else {
+        None
+    })
+}
+
+fn has_data(rows: &dyn VersionsRead) -> io::Result<bool> {
+    let (key_count, _) = keys::count(rows, b"", None, rows.span().newest, 1)?;
+    let access = auth::settings(rows)?;
+    Ok(key_count > 0 || !lease::list(rows, 0, 1)?.is_empty() || access.users > 0 || access.roles > 0)
+}
+
+fn is_switching(follower: &Follower) -> bool {
+    matches!(follower.phase, FollowPhase::Switching | FollowPhase::Ready)
+}
+
+fn start(relations: &mut Relations, source: u128, revision: u64, members: Vec<String>, replace: bool) {
+    if let Some(follower) = relations.follower.as_mut().filter(|follower| follower.source == source) {
+        follower.members = members;
+        if !is_switching(follower) {
+            follower.phase = FollowPhase::Following;
+        }
+        if replace {
+            follower.needs_copy = true;
+            follower.is_diverged = false;
+            follower.access_version = None;
+            follower.source_tip = None;
+            relations.staging.give_up();
+        }
+        return;
+    }
+    relations.follower = Some(Follower {
+        source,
+        phase: FollowPhase::Following,
+        has_copy: false,
+        least_revision: revision,
+        needs_copy: true,
+        is_diverged: false,
+        fence: Fence::Never,
+        members,
+        access_version: None,
+        source_entry: 0,
+        source_tip: None,
+        is_given_up: false,
+        has_tried_fence: false,
+    });
+    relations.staging.give_up();
+    relations.switched = None;
+    relations.has_unchecked_access = false;
+    relations.fenced_for = None;
+    relations.lifted_for = None;
+    relations.old_site = None;
+}
+
+/// Ends the following. A forced switch skips revisions.
+fn become_independent(
+    rows: &mut dyn VersionedRows,
+    moment: &Moment,
+    relations: &mut Relations,
+    skipped: Option<u64>,
+) -> io::Result<()> {
+    let Some(follower) = relations.follower.take() else { return Ok(()) };
+    let revision = rows.span().newest;
+    relations.switched = Some(Switched { cluster: follower.source, revision, was_forced: skipped.is_some() });
+    relations.staging.give_up();
+    if relations.old_site.is_none() {
+        forget_source(rows)?;
+    }
+    // A lease may have lost its last key in a delete that left the rest to the source's ticks.
+    lease::note_emptied(rows)?;
+
+    let copy = copied(rows)?;
+    // No holder could renew its lease here, so each gets its full time.
+    if !plant::SWITCH_SHORTENS_LEASES.is_planted() {
+        copy.set_restored();
+    }
+    // Ids of leases are made of the numbers of entries. A client may still renew one that has ended at the source.
+    if !plant::SWITCH_REPEATS_LEASE_IDS.is_planted() {
+        copy.skip_entries(follower.source_entry.saturating_sub(moment.entry));
+    }
+    if let Some(skipped) = skipped.filter(|_| !plant::FORCE_SKIPS_NOTHING.is_planted()) {
+        let skipped = skipped.max(REVISION_STEP);
+        copy.skip_entries(skipped);
+        copy.skip_to(revision.saturating_add(skipped));
+    }
+    Ok(())
+}
+
+/// Raises or lifts the fence of a follower.
+pub(super) fn set_fence(
+    rows: &mut dyn VersionedRows,
+    relations: &mut Relations,
+    follower: u128,
+    epoch: u64,
+    is_raised: bool,
+) -> io::Result<Outcome> {
+    let is_own = relations.fenced_for == Some(follower);
+    if is_raised && !is_own && super::standby(rows).is_some() {
+        return Ok(Outcome::Refused(Objection::IsStandby));
+    }
+    let was_lifted = relations.lifted_for == Some(follower);
+    if is_raised && was_lifted {
+        return Ok(Outcome::Refused(Objection::WasLifted));
+    }
+    if relations.fence_epochs.iter().any(|(known, last)| *known == follower && *last >= epoch) {
+        return Ok(if is_own == is_raised { Outcome::Done } else { Outcome::Outdated });
+    }
+    relations.fence_epochs.retain(|(known, _)| *known != follower);
+    relations.fence_epochs.insert(0, (follower, epoch));
+    relations.fence_epochs.truncate(FENCE_EPOCHS_MAX);
+    if is_raised {
+        relations.fenced_for = Some(follower);
+        // This cluster is giving way itself.
+        settle_old_site(rows, relations)?;
+    } else if is_own {
+        lift_fence(rows, relations)?;
+    } else if was_lifted {
+        // The follower has given up that switch, and its earlier requests are outdated by this epoch.
+        relations.lifted_for = None;
+    }
+    Ok(Outcome::Done)
+}
+
+/// Ends the attempts to fence the source of a forced switch.
+pub(super) fn settle_old_site(rows: &mut dyn VersionedRows, relations: &mut Relations) -> io::Result<()> {
+    if relations.old_site.take().is_some() {
+        forget_source(rows)?;
+    }
+    Ok(())
+}
+
+fn lift_fence(rows: &mut dyn VersionedRows, relations: &mut Relations) -> io::Result<()> {
+    if relations.fenced_for.take().is_some() {
+        // The fence has refused all renewals.
+        copied(rows)?.set_restored();
+    }
+    Ok(())
+}
+
+/// Number of followers whose last attempt is remembered.
+const FENCE_EPOCHS_MAX: usize = 16;
