@@ -175,7 +175,7 @@ pub struct User {
     pub key: Bytes,
     /// Value that `since` had before the first [`AuthCommand::NewPassword`]. Since format level 7.
     #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
-    first_since: Option<u64>,
+    pub(crate) first_since: Option<u64>,
 }
 
 impl User {

@@ -51,20 +51,20 @@ pub struct Relations {
     pub fenced_for: Option<u128>,
     /// Ids of the last followers that have raised or lifted a fence, each with the epoch of its last attempt.
     #[serde(rename = "a")]
-    fence_epochs: Vec<(u128, u64)>,
+    pub(crate) fence_epochs: Vec<(u128, u64)>,
     /// Parts of a large revision, or of a new copy.
     #[serde(rename = "p")]
     pub staging: StagingArea,
     /// Number of copies that have replaced the keys.
     #[serde(rename = "c")]
-    copy_count: u64,
+    pub(crate) copy_count: u64,
     /// Users were copied that may have changed behind the fence of etcd. Only another source ends this.
     #[serde(rename = "u")]
     pub has_unchecked_access: bool,
     /// Id of the follower whose fence an operator has lifted. It raises none until it has given up that switch. Since format
     /// level 8.
     #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
-    lifted_for: Option<u128>,
+    pub(crate) lifted_for: Option<u128>,
     /// Source of a forced switch, until it is fenced. Since format level 8.
     #[serde(rename = "x", default, skip_serializing_if = "Option::is_none")]
     pub old_site: Option<OldSite>,
@@ -99,13 +99,13 @@ pub struct Follower {
     pub has_copy: bool,
     /// Revision of the source when following began. A first copy is older, and must not be taken for the source's state.
     #[serde(rename = "l")]
-    least_revision: u64,
+    pub(crate) least_revision: u64,
     /// The source's changes cannot be applied to the keys.
     #[serde(rename = "n")]
     pub needs_copy: bool,
     /// It has halted, because the source has another history.
     #[serde(rename = "d")]
-    is_diverged: bool,
+    pub(crate) is_diverged: bool,
     /// Fence at the source.
     #[serde(rename = "f")]
     pub fence: Fence,
@@ -117,7 +117,7 @@ pub struct Follower {
     pub access_version: Option<u64>,
     /// Highest number of a log entry that the source is known to have.
     #[serde(rename = "e")]
-    source_entry: u64,
+    pub(crate) source_entry: u64,
     /// Command of the source's log that has all revisions of the copy. Each later state of the source descends from it. Since format level 8.
     #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
     pub source_tip: Option<Tip>,

@@ -8,6 +8,7 @@ use super::levels::*;
 use super::*;
 
 mod bulk;
+mod formats;
 mod transactions;
 mod txn;
 mod users;
@@ -211,21 +212,9 @@ fn what_the_fast_decoder_of_a_put_accepts_is_decoded_alike() {
 }
 
 #[test]
-fn the_formats_do_not_change() {
-    let command = cas("k", Expect::Revision(7), "v").encode().unwrap();
-    assert_eq!(&command[..], b"\x01\xa1\x63Cas\xa3\x63key\x41k\x66expect\xa1\x68Revision\x07\x65value\x41v");
-    let txn = KeyCommand::Txn {
-        conditions: vec![(bytes("k"), Expect::Absent)],
-        changes: vec![(bytes("k"), Some(bytes("v"))), (bytes("l"), None)],
-    };
-    assert_eq!(
-        &txn.encode().unwrap()[..],
-        b"\x01\xa1\x63Txn\xa2\x6aconditions\x81\x82\x41k\x66Absent\x67changes\x82\x82\x41k\x41v\x82\x41l\xf6"
-    );
+fn plain_rows_and_constant_answers_do_not_change() {
     let row = Row { create_revision: 1, mod_revision: 0x0102, value: bytes("v") };
     assert_eq!(&row.encode()[..], b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\x01\x02v");
-    let answer = CommandAnswer::ConditionFailed { mod_revision: Some(3), number: None }.encode().unwrap();
-    assert_eq!(&answer[..], b"\x01\xa1\x6fConditionFailed\xa1\x6cmod_revision\x03");
     for existed in [false, true] {
         let answer = CommandAnswer::Written { existed };
         assert_eq!(answer.encode(), encode_as(FORMAT, &answer, 0), "the constants are its encoding");

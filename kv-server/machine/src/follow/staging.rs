@@ -44,10 +44,10 @@ pub struct NewCopy {
     pub passed: KeyTotals,
     /// The keys are partly those of the old copy.
     #[serde(rename = "m")]
-    is_mixed: bool,
+    pub(crate) is_mixed: bool,
     /// Row of the pile before which the keys of the old copy are removed.
     #[serde(rename = "d")]
-    cleared: u64,
+    pub(crate) cleared: u64,
 }
 
 impl StagingArea {

@@ -362,49 +362,14 @@ fn with_terms_a_key_may_be_removed_twice_but_not_put_and_removed() {
     assert_eq!((path.as_ref(), rows.leases_of_keys()), (&[1, 1, 1, 0][..], Vec::new()));
 }
 
-/// The log, the records and the rows of a cluster have these bytes. A change needs a new format level.
+/// A change of these bytes needs a new format level.
 #[test]
-fn the_formats_do_not_change() {
+fn the_rows_of_leases_do_not_change() {
     let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let transaction = granting(Transaction::default())
         .when(Condition::absent("k"))
         .then(Operation::put_with("k", "v", Attach::New))
         .or_else(Operation::get("k"));
-    let commands = [
-        (
-            TransactionCommand::Transaction(transaction.clone()),
-            "02a16174a4616981a3616b416b6172613d6174a1616300617481a16170a3616b416b61764176616c6167\
-             616581a16167a2616ba26166416b6174426b00616e016167191388",
-        ),
-        (TransactionCommand::Renew(vec![7, 256]), "02a161728207190100"),
-        (TransactionCommand::Compact(256), "02a16163190100"),
-        (
-            TransactionCommand::With(
-                Transaction::default(),
-                Terms { ranges: vec![(bytes("r"), KeyRange::of_prefix("a"))], lease: Some(7) },
-            ),
-            "02a1617782a46169806174806165f66167f6a2617281824172a26166416161744162616c07",
-        ),
-    ];
-    for (command, expected) in commands {
-        assert_eq!(hex(&command.encode().unwrap()), expected);
-    }
-    let (path, exist) = (Bytes::from_static(&[1, 0]), Bytes::from_static(&[5]));
-    let answers = [
-        (
-            TransactionAnswer::Performed { seen: 3, lease: Some(9), existed: true, path },
-            "02a16174a4617303616c096178f56170420100",
-        ),
-        (TransactionAnswer::ConditionFailed { modified: None, number: 1 }, "02a16166a2616df6616e01"),
-        (TransactionAnswer::Refused(Rejection::NoLease(7)), "02a1616aa1616507"),
-        (TransactionAnswer::Refused(Rejection::PlainKeys), "02a1616a6170"),
-        (TransactionAnswer::Refused(Rejection::LeaseExists(7)), "02a1616aa1617807"),
-        (TransactionAnswer::Renewed(exist), "02a161724105"),
-        (TransactionAnswer::Compacted, "026163"),
-    ];
-    for (answer, expected) in answers {
-        assert_eq!(hex(&encode_as(FORMAT_TRANSACTION, &answer, 0).unwrap()), expected);
-    }
     let mut rows = Versioned::new();
     rows.commit(transaction);
     let found = rows.range(&[], None, usize::MAX).unwrap();
