@@ -26,9 +26,11 @@ use kv_client::api::{
     Age, At, Attach, Consistency, Increment, Increments, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply,
     ReadRequest, Transaction, Wanted, WriteOp, check_key,
 };
-use kv_port::{Commit, Error};
+use kv_port::Error;
+use kv_server_machine::native_txn::Commit;
 
 use self::conditions::{conditions, is_named};
+pub(crate) use self::outcome::error;
 use self::outcome::{KV_REVISION, lease_id, refused, resolved, written};
 use crate::memory::budget::Account;
 use crate::memory::limits::{BODY_SIZE_MAX, DISCARD_TIME_MAX};
@@ -36,8 +38,6 @@ use crate::request::body::{Unread, Upload, Whole};
 use crate::request::gateway::Gateway;
 use crate::request::query::{Parameters, decode};
 use crate::request::reply::{self, HttpReply, Type};
-
-pub(crate) use self::outcome::error;
 
 /// Returns the methods of a path, or `None` if this module does not serve it.
 pub(crate) fn methods(path: &str) -> Option<&'static str> {

@@ -25,6 +25,7 @@ use super::token_ends::{self, Extension};
 use super::{CLASS_AUTH, CLASS_ROLE, CLASS_USER, CLASS_USER_KEY, FORMAT, decode, encode_as, note};
 use crate::levels::{LEVEL_KEYS, LEVEL_LOGINS, LEVEL_USERS};
 use crate::record::Record;
+use crate::stored;
 
 /// Command that changes users or roles. Part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,10 +62,10 @@ pub enum AuthCommand {
     DeleteRole(String),
     /// Adds a permission to a role.
     #[serde(rename = "rg")]
-    GrantPermission(String, Permission),
+    GrantPermission(String, #[serde(with = "stored")] Permission),
     /// Takes the permission for exactly this range from a role.
     #[serde(rename = "rr")]
-    RevokePermission(String, KeyRange),
+    RevokePermission(String, #[serde(with = "stored")] KeyRange),
     /// Replaces a hash by bcrypt with another hash of the same password. Tokens stay valid. Since format level 7.
     #[serde(rename = "uh")]
     Rehash {
@@ -190,7 +191,7 @@ impl User {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Role {
     /// Permissions in the order of their keys, one for each range.
-    #[serde(rename = "p")]
+    #[serde(rename = "p", with = "stored")]
     pub permissions: Vec<Permission>,
 }
 

@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 pub use self::command::{Command, KeyTotals, Objection, Order, Outcome, Part, Sealed, Step};
 pub use self::staging::{NewCopy, StagingArea};
 use super::{CLASS_FOLLOW, FORMAT, decode, encode_as};
+use crate::stored::{self, Stored};
 
 /// Row with the relations of a cluster to other clusters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,7 +45,7 @@ pub struct Relations {
     #[serde(rename = "f")]
     pub follower: Option<Follower>,
     /// Set once it has taken over from its source.
-    #[serde(rename = "s")]
+    #[serde(rename = "s", with = "stored")]
     pub switched: Option<Switched>,
     /// Id of the follower for which this cluster is fenced.
     #[serde(rename = "z")]
@@ -92,7 +93,7 @@ pub struct Follower {
     #[serde(rename = "s")]
     pub source: u128,
     /// Progress of the switch.
-    #[serde(rename = "p")]
+    #[serde(rename = "p", with = "stored")]
     pub phase: FollowPhase,
     /// The keys are those of the source at one revision, which is at least `least_revision`.
     #[serde(rename = "c")]
@@ -226,7 +227,7 @@ pub fn whole_copy(rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
 /// # Errors
 /// As [`Relations::read`].
 pub fn source(rows: &dyn VersionsRead) -> io::Result<Option<SourceConfig>> {
-    read(rows, SOURCE_KEY)
+    Ok(read(rows, SOURCE_KEY)?.map(|Stored(config)| config))
 }
 
 /// Returns the encrypted secrets of that source, if it has any.

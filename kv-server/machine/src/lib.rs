@@ -8,6 +8,7 @@
 //! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
 //! - commands: `put_delete_cas`, `native_txn`, `etcd_txn` (whose type is in `txn`) and `compaction`
 //! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
+//! - `stored` has the log's formats for types of the client protocol
 //! - whole states as `record`s: `export`, `import`, `replay`, and the digest of their `unversioned` rows
 //!
 //! This crate knows neither requests, HTTP nor backups.
@@ -24,7 +25,7 @@ use self::command::Decoded;
 pub use self::command::key_command::{CommandAnswer, Expect, KeyCommand};
 use self::digest::Digest;
 pub use self::keys::plain_row::{Row, row, rows_of};
-use self::levels::{LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TERMS, LEVEL_TXN};
+use self::levels::{LEVEL_ALARMS, LEVEL_DIGESTS, LEVEL_FOLLOW, LEVEL_LARGE, LEVEL_TXN};
 use self::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use self::put_delete_cas::VersionedKeys;
 use self::put_delete_cas::level0::PlainKeys;
@@ -46,6 +47,7 @@ mod put_delete_cas;
 pub mod record;
 pub mod rights;
 pub mod sender;
+mod stored;
 pub mod token_ends;
 pub mod txn;
 pub mod walk;
@@ -227,25 +229,17 @@ impl KvMachine {
         rows.set_writer(writer(rows, sent.as_ref().map_or(&Caller::Root, |(sender, _)| &sender.caller)));
         let result = match command {
             Decoded::Etcd(txn) => etcd_txn::perform(rows, moment, &txn)?,
-            Decoded::Native(TransactionCommand::Transaction(transaction)) => {
-                native_txn::perform(rows, moment, &transaction, None, &[])?
+            Decoded::Native(commit) if moment.level >= commit.level() => {
+                native_txn::perform(rows, moment, &commit)?
             }
-            Decoded::Native(TransactionCommand::With(transaction, terms)) if moment.level >= LEVEL_TERMS => {
-                native_txn::perform(rows, moment, &transaction, Some(&terms), &[])?
-            }
-            Decoded::Native(TransactionCommand::Increment(transaction, terms, increments))
-                if moment.level >= levels::of_increments(&increments) =>
-            {
-                native_txn::perform(rows, moment, &transaction, terms.as_ref(), &increments.0)?
-            }
-            Decoded::Native(TransactionCommand::Renew(leases)) => native_txn::renew(rows, moment, &leases)?,
-            Decoded::Native(TransactionCommand::Compact(revision)) if moment.level >= LEVEL_LARGE => {
+            Decoded::Renew(leases) => native_txn::renew(rows, moment, &leases)?,
+            Decoded::Compact(revision) if moment.level >= LEVEL_LARGE => {
                 compaction::compact(rows, moment.level, revision)?
             }
-            Decoded::Native(TransactionCommand::Auth(command)) if moment.level >= command.level() => {
+            Decoded::Auth(command) if moment.level >= command.level() => {
                 TransactionAnswer::AuthChanged(auth::change(rows, command)?.err())
             }
-            Decoded::Native(TransactionCommand::Alarms(change)) if moment.level >= LEVEL_ALARMS => {
+            Decoded::Alarms(change) if moment.level >= LEVEL_ALARMS => {
                 TransactionAnswer::AlarmsChanged(alarms::change(rows, change)?)
             }
             Decoded::Keys(command)
@@ -256,7 +250,12 @@ impl KvMachine {
                     .map_err(io::Error::other);
             }
             // A command of a later level is refused, as by a program that does not know it.
-            Decoded::Native(_) | Decoded::Keys(_) | Decoded::Unknown => {
+            Decoded::Native(_)
+            | Decoded::Compact(_)
+            | Decoded::Auth(_)
+            | Decoded::Alarms(_)
+            | Decoded::Keys(_)
+            | Decoded::Unknown => {
                 return CommandAnswer::Refused.encode().map_err(io::Error::other);
             }
         };

@@ -1,8 +1,6 @@
 //! Transactions with two branches, reads and leases: commands of format 2.
 //!
-//! A transaction stands in the log as the protocol encodes it. Both encodings are pinned by tests, and a
-//! change of either needs a new format number. A transaction is first planned against the state before it,
-//! and changes nothing if it is refused.
+//! A transaction is first planned against the state before it, and changes nothing if it is refused.
 
 mod increments;
 mod ranges;
@@ -23,21 +21,70 @@ use serde::{Deserialize, Serialize};
 use self::ranges::RemovedRange;
 use super::auth::AuthCommand;
 use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, follow, keys, lease, row_key, value_size_max};
-use crate::levels::{LEVEL_BULK, LEVEL_LARGE};
+use crate::levels::{self, LEVEL_BULK, LEVEL_LARGE, LEVEL_TERMS};
+use crate::stored::{self, Stored};
 use crate::txn::is_one_key;
+
+/// Transaction of the store's own API, whichever method has brought it, and whichever command stores it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Commit {
+    /// Conditions and operations.
+    pub transaction: Transaction,
+    /// Terms, if it has any.
+    pub terms: Option<Terms>,
+    /// The new lease of the transaction belongs to its key. The log has that in the id of the lease.
+    pub is_bound: bool,
+    /// Increments after the operations.
+    pub increments: Increments,
+}
+
+impl Commit {
+    /// Returns the request in the form that its digest covers.
+    pub fn digested(&self) -> impl Serialize {
+        (Stored(&self.transaction), Stored(&self.terms), self.is_bound, Stored(&self.increments))
+    }
+
+    /// Returns the format level since which it is applied.
+    pub(crate) fn level(&self) -> u8 {
+        if !self.increments.is_empty() {
+            levels::of_increments(&self.increments)
+        } else if self.terms.is_some() {
+            LEVEL_TERMS
+        } else {
+            0
+        }
+    }
+}
+
+impl From<Transaction> for Commit {
+    fn from(transaction: Transaction) -> Self {
+        Self { transaction, ..Self::default() }
+    }
+}
+
+/// Chooses the oldest command that holds all parts.
+impl From<Commit> for TransactionCommand {
+    fn from(Commit { transaction, terms, increments, .. }: Commit) -> Self {
+        match terms {
+            terms if !increments.is_empty() => Self::Increment(transaction, terms, increments),
+            Some(terms) => Self::With(transaction, terms),
+            None => Self::Transaction(transaction),
+        }
+    }
+}
 
 /// Command of format 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransactionCommand {
     /// Performs a transaction.
     #[serde(rename = "t")]
-    Transaction(Transaction),
+    Transaction(#[serde(with = "stored")] Transaction),
     /// Gives leases their full time from now on. It may be applied several times.
     #[serde(rename = "r")]
     Renew(Vec<u64>),
     /// Performs a transaction with terms. Since format level 2.
     #[serde(rename = "w")]
-    With(Transaction, Terms),
+    With(#[serde(with = "stored")] Transaction, #[serde(with = "stored")] Terms),
     /// Declares revisions up to this one as compacted for clients of etcd's API. Since format level 4. It may be
     /// applied several times.
     #[serde(rename = "c")]
@@ -50,7 +97,11 @@ pub enum TransactionCommand {
     Alarms(super::alarms::Change),
     /// Performs a transaction with increments. Since format level 9, and with bounds or a time to live since level 10.
     #[serde(rename = "i")]
-    Increment(Transaction, Option<Terms>, Increments),
+    Increment(
+        #[serde(with = "stored")] Transaction,
+        #[serde(with = "stored")] Option<Terms>,
+        #[serde(with = "stored")] Increments,
+    ),
 }
 
 /// Result of a command of format 2. It is kept in the session table, so it has no values: they are read from
@@ -94,7 +145,7 @@ pub enum TransactionAnswer {
     Compacted,
     /// Users or roles are changed, or the reason why they are not.
     #[serde(rename = "a")]
-    AuthChanged(Option<AuthError>),
+    AuthChanged(#[serde(with = "stored")] Option<AuthError>),
     /// Outcome of a command about following. Since format level 7.
     #[serde(rename = "o")]
     Followed(follow::Outcome),
@@ -127,7 +178,7 @@ pub enum Rejection {
     LeaseExists(u64),
     /// The client for which it was proposed may not do this. Since format level 5.
     #[serde(rename = "d")]
-    Denied(AuthError),
+    Denied(#[serde(with = "stored")] AuthError),
     /// A put keeps the value or the lease of a key that does not exist. This and the following reasons are those of
     /// [`super::etcd_txn`].
     #[serde(rename = "n")]
@@ -149,7 +200,7 @@ pub enum Rejection {
     Outpaced,
     /// The cluster has begun to follow another one, or was fenced, after the command was admitted.
     #[serde(rename = "s")]
-    Standby(Standby),
+    Standby(#[serde(with = "stored")] Standby),
     /// This alarm is raised. Since format level 8.
     #[serde(rename = "a")]
     Alarm(super::alarms::Kind),
@@ -161,14 +212,14 @@ pub enum Rejection {
     Overflow,
 }
 
-/// Performs a transaction. It has terms only since format level 2.
+/// Performs a transaction.
 pub(super) fn perform(
     rows: &mut dyn VersionedRows,
     moment: &Moment,
-    transaction: &Transaction,
-    terms: Option<&Terms>,
-    increments: &[Increment],
+    commit: &Commit,
 ) -> io::Result<TransactionAnswer> {
+    let Commit { transaction, increments, .. } = commit;
+    let terms = commit.terms.as_ref();
     let seen = rows.span().newest;
     let chosen = terms.and_then(|terms| terms.lease);
     let lease = match chosen {
@@ -177,7 +228,7 @@ pub(super) fn perform(
         None => 0,
     };
     let mut plan = Plan::new(rows, moment.level, terms, lease);
-    match plan.whole(transaction, increments) {
+    match plan.whole(transaction, &increments.0) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
         Err(Halt::Answer(answer)) => return Ok(answer),
@@ -241,12 +292,8 @@ pub fn frees_space(transaction: &Transaction) -> bool {
 ///
 /// # Errors
 /// Fails if the disk fails.
-pub fn uses_plain(
-    rows: &dyn VersionsRead,
-    transaction: &Transaction,
-    terms: Option<&Terms>,
-) -> io::Result<bool> {
-    for (_, range) in terms.into_iter().flat_map(|terms| &terms.ranges) {
+pub fn uses_plain(rows: &dyn VersionsRead, Commit { transaction, terms, .. }: &Commit) -> io::Result<bool> {
+    for (_, range) in terms.iter().flat_map(|terms| &terms.ranges) {
         if keys::has_plain(rows, &range.from, range.to.as_deref())? {
             return Ok(true);
         }

@@ -13,7 +13,7 @@ use kv_client_protocol::api::{
 use raft_node::machine::{Memo, VersionsRead};
 
 use super::command::Decoded;
-use super::native_txn::TransactionCommand;
+use super::native_txn::Commit;
 use super::{KeyCommand, auth, lease};
 use crate::levels::LEVEL_TXN;
 use crate::txn::{Op, Txn};
@@ -116,19 +116,11 @@ impl Needs {
     fn of_command(command: &Decoded, level: u8) -> Self {
         match command {
             Decoded::Etcd(txn) => Self::of_txn(txn),
-            Decoded::Native(TransactionCommand::Transaction(transaction)) => {
-                Self::of_transaction(transaction, None, level)
-            }
-            Decoded::Native(TransactionCommand::With(transaction, terms)) => {
-                Self::of_transaction(transaction, Some(terms), level)
-            }
-            Decoded::Native(TransactionCommand::Increment(transaction, terms, increments)) => {
+            Decoded::Native(Commit { transaction, terms, increments, .. }) => {
                 Self::of_transaction(&increments.spelled_out(transaction), terms.as_ref(), level)
             }
-            Decoded::Native(TransactionCommand::Renew(leases)) => Self::renew(leases),
-            Decoded::Native(
-                TransactionCommand::Compact(_) | TransactionCommand::Auth(_) | TransactionCommand::Alarms(_),
-            ) => Self::Root,
+            Decoded::Renew(leases) => Self::renew(leases),
+            Decoded::Compact(_) | Decoded::Auth(_) | Decoded::Alarms(_) => Self::Root,
             Decoded::Keys(command) => Self::Keys(match command {
                 KeyCommand::Put { key, .. } | KeyCommand::Delete { key } => vec![writes_key(key)],
                 KeyCommand::Cas { key, .. } => vec![reads_key(key), writes_key(key)],

@@ -33,10 +33,10 @@ use kv_port::history::{Compaction, KeysHash};
 use kv_port::txn::{Listing, Performed, Rest, TxnError};
 use kv_port::watch::Subscription;
 use kv_port::{
-    Answer, Commit, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View,
-    Written, now,
+    Answer, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View, Written, now,
 };
 use kv_server_machine::alarms::Raised;
+use kv_server_machine::native_txn::Commit;
 use kv_server_machine::txn::Txn;
 use rpc_core::runtime::BoxFuture;
 

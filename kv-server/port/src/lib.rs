@@ -18,5 +18,5 @@ pub mod watch;
 
 pub use error::{Error, MemberError, WriteError};
 pub use node::{
-    Answer, Commit, Credential, Grant, Node, RENEWALS_MAX, RequestContext, Snapshot, Soon, View, Written, now,
+    Answer, Credential, Grant, Node, RENEWALS_MAX, RequestContext, Snapshot, Soon, View, Written, now,
 };

@@ -9,13 +9,14 @@ use std::time::Duration;
 use futures_util::future::Either;
 use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
-    Credentials, FollowStatus, Health, HistoryReply, Increments, LeaseKeysReply, LeaseKeysRequest,
-    LeasesReply, LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange,
-    RosterError, SpaceReply, SpaceRequest, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
+    Credentials, FollowStatus, Health, HistoryReply, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
+    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
+    SpaceReply, SpaceRequest, Status, Terms, Transaction, VersionsRequest, WriteOp, WriteReply,
 };
 use kv_client_requests::load::ClusterLoad;
 use kv_client_requests::{Client, TIMEOUT_DEFAULT, Token};
 use kv_server_machine::alarms::Raised;
+use kv_server_machine::native_txn::Commit;
 use kv_server_machine::txn::Txn;
 use rpc_core::runtime::BoxFuture;
 
@@ -284,25 +285,6 @@ pub struct View {
     /// Last term in which the member knew a leader. A node that is cut off starts elections, each in a new term, and
     /// clients that compare terms would then take the other nodes for outdated.
     pub term: u64,
-}
-
-/// Request to commit a transaction of the store's own API.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Commit {
-    /// Transaction.
-    pub transaction: Transaction,
-    /// Terms, if it has any.
-    pub terms: Option<Terms>,
-    /// The transaction puts one key with a new lease, which belongs to the key.
-    pub is_bound: bool,
-    /// Increments after the operations.
-    pub increments: Increments,
-}
-
-impl From<Transaction> for Commit {
-    fn from(transaction: Transaction) -> Self {
-        Self { transaction, ..Self::default() }
-    }
 }
 
 /// Request of etcd's API for a new lease.

@@ -15,7 +15,8 @@ use kv_client::api::{
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_port::answers::Reader;
 use kv_port::watch::{Selection, Subscription, Update, Watch};
-use kv_port::{Answer, Commit, Error, MemberError, Node, RequestContext, WriteError};
+use kv_port::{Answer, Error, MemberError, Node, RequestContext, WriteError};
+use kv_server_machine::native_txn::Commit;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::sync::SetOnce;
 

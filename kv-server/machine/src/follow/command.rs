@@ -7,7 +7,7 @@ use rpc_core::rpc::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
 use crate::lease::SourceLease;
-use crate::{decode_as, encode_as};
+use crate::{decode_as, encode_as, stored};
 
 /// Command. It has no session, so a repeat must have no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,7 @@ pub enum Order {
     /// Begins to follow a source.
     Start {
         /// Addresses of the source.
+        #[serde(with = "stored")]
         config: Box<SourceConfig>,
         /// Id of the source's cluster.
         source: u128,

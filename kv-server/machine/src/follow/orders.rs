@@ -9,6 +9,7 @@ use raft_node::offline::REVISION_STEP;
 use super::command::{Objection, Order, Outcome};
 use super::{Fence, Follower, OldSite, Relations, SOURCE_KEY, copied, forget_source, set_secrets, write};
 use crate::levels::LEVEL_LINEAGE;
+use crate::stored::Stored;
 use crate::{auth, keys, lease, plant};
 
 /// Performs an order. A refused one changes nothing.
@@ -25,7 +26,7 @@ pub(super) fn perform(
     relations.epoch += 1;
     match (order, &mut relations.follower) {
         (Order::Start { config, source, revision, members, replace, secrets, .. }, _) => {
-            write(rows, SOURCE_KEY, &config)?;
+            write(rows, SOURCE_KEY, &Stored(&config))?;
             set_secrets(rows, secrets.as_ref())?;
             start(relations, source, revision, members, replace);
             if let Some(follower) = &mut relations.follower {

@@ -25,7 +25,8 @@ use crate::follow::{
     Sealed, StagingArea, Step,
 };
 use crate::lease::SourceLease;
-use crate::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
+use crate::native_txn::{Commit, Rejection, TransactionAnswer, TransactionCommand};
+use crate::stored::Stored;
 use crate::token_ends::{Extension, TokenId};
 use crate::{CommandAnswer, Expect, FORMAT, FORMAT_TRANSACTION, KeyCommand, decode_as, encode_as};
 
@@ -387,7 +388,11 @@ fn rows_of_a_standby() {
     ];
     assert_format("relations", FORMAT, &relations);
 
-    assert_format("sources", FORMAT, &sources());
+    let sources = sources();
+    let rows = sources.each_ref().map(|source| encode_as(FORMAT, &Stored(source), 0).unwrap());
+    assert_section("sources", &rows);
+    assert_eq!(rows.map(|row| decode_as::<Stored<SourceConfig>>(FORMAT, &row).unwrap().0), sources);
+
     assert_format("secrets", FORMAT, &[sealed()]);
     assert_format("staged parts", FORMAT, &parts());
 }
@@ -414,11 +419,16 @@ fn digests_of_requests() {
     assert_section("digests of writes", &writes.map(|write| digest(&write)));
 
     let transactions = [
-        (transaction(), None, false, Increments::default()),
-        (transaction(), Some(terms()), true, plain_increments()),
-        (Transaction::default(), None, true, bounded_increments()),
+        Commit::from(transaction()),
+        Commit {
+            transaction: transaction(),
+            terms: Some(terms()),
+            is_bound: true,
+            increments: plain_increments(),
+        },
+        Commit { is_bound: true, increments: bounded_increments(), ..Commit::default() },
     ];
-    assert_section("digests of transactions", &transactions.map(|commit| digest(&commit)));
+    assert_section("digests of transactions", &transactions.map(|commit| digest(&commit.digested())));
 
     assert_section("digest of a compaction", &[digest(&TransactionCommand::Compact(256))]);
 

@@ -8,7 +8,7 @@ use rpc_core::random::SeededRandom;
 use super::versioned::Versioned;
 use super::*;
 use crate::lease;
-use crate::native_txn::{Rejection, TransactionAnswer, uses_plain};
+use crate::native_txn::{Commit, Rejection, TransactionAnswer, uses_plain};
 
 #[test]
 fn keys_are_moved_without_stepping_over_those_that_were_moved_before() {
@@ -76,7 +76,7 @@ fn a_range_is_removed_only_once_its_keys_were_moved() {
     };
     let nested = Transaction::default().or_else(Operation::Nested(delete("a")));
     assert_eq!(
-        [delete("a"), nested, delete("c")].map(|it| uses_plain(&rows, &it, None).unwrap()),
+        [delete("a"), nested, delete("c")].map(|it| uses_plain(&rows, &it.into()).unwrap()),
         [true, true, false]
     );
     assert_eq!(rows.commit(delete("a")), TransactionAnswer::Refused(Rejection::PlainKeys));
@@ -84,14 +84,15 @@ fn a_range_is_removed_only_once_its_keys_were_moved() {
         ranges: vec![(bytes("name"), KeyRange::of_prefix(prefix))],
         ..Terms::default()
     };
-    let compares = |prefix| uses_plain(&rows, &Transaction::default(), Some(&terms(prefix))).unwrap();
+    let compares =
+        |prefix| uses_plain(&rows, &Commit { terms: Some(terms(prefix)), ..Commit::default() }).unwrap();
     assert_eq!([compares("a"), compares("c")], [true, false]);
     for transaction in [delete("c"), Transaction::default().then(Operation::delete("a1"))] {
-        assert!(!uses_plain(&rows, &transaction, None).unwrap());
+        assert!(!uses_plain(&rows, &transaction.clone().into()).unwrap());
         assert!(matches!(rows.commit(transaction), TransactionAnswer::Performed { .. }));
     }
     rows.tick();
-    assert!(!uses_plain(&rows, &delete("a"), None).unwrap());
+    assert!(!uses_plain(&rows, &delete("a").into()).unwrap());
     assert!(matches!(rows.commit(delete("a")), TransactionAnswer::Performed { existed: true, .. }));
     assert_eq!(rows.leases_of_keys(), [(bytes("b1"), 0)]);
 }

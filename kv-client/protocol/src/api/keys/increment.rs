@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::api::leases::lease::check_ttl;
 use crate::api::{Attach, CommitAnswer, CommitRequest, Denial, KvError, Operation, Terms, Transaction};
@@ -69,35 +69,8 @@ impl Increment {
 }
 
 /// Increments of a transaction. They follow the operations in `then`, if all conditions and bounds hold.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(from = "Stored")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Increments(pub Vec<Increment>);
-
-/// Encoding of [`Increments`] in the log and in the digest of a request.
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Stored {
-    /// The form of format level 9. It is used whenever it suffices, so that all versions compute the same digest.
-    Plain(Vec<(Bytes, i64)>),
-    Full(Vec<Increment>),
-}
-
-impl From<Stored> for Increments {
-    fn from(stored: Stored) -> Self {
-        match stored {
-            Stored::Plain(pairs) => {
-                Self(pairs.into_iter().map(|(key, by)| Increment::new(key, by)).collect())
-            }
-            Stored::Full(increments) => Self(increments),
-        }
-    }
-}
-
-impl Serialize for Increments {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.are_plain() { self.pairs().serialize(serializer) } else { self.0.serialize(serializer) }
-    }
-}
 
 /// Request to commit a transaction with increments exactly once.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,7 +102,8 @@ pub struct IncrementWithRequest {
 
 impl From<IncrementRequest> for IncrementWithRequest {
     fn from(IncrementRequest { request, terms, increments }: IncrementRequest) -> Self {
-        Self { request, terms, increments: Increments::from(Stored::Plain(increments)).0 }
+        let increments = increments.into_iter().map(|(key, by)| Increment::new(key, by)).collect();
+        Self { request, terms, increments }
     }
 }
 
@@ -215,27 +189,5 @@ impl Increments {
             spelled.to_mut().then.extend([Operation::get(key.clone()), put]);
         }
         spelled
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use rpc_core::rpc::codec;
-
-    use super::*;
-
-    #[test]
-    fn the_encodings_for_the_log_and_the_digest_are_fixed() {
-        let plain = Increment::new("n", 7);
-        let full = b"\x81\xa5\x61k\x41n\x61b\x07\x61l\x00\x61h\xf6\x61t\xf6";
-        for (increments, expected) in
-            [(vec![], &b"\x80"[..]), (vec![plain.clone()], b"\x81\x82\x41n\x07"), (vec![plain.min(0)], full)]
-        {
-            let increments = Increments(increments);
-            let mut encoded = Vec::new();
-            codec::encode_onto(&increments, &mut encoded).unwrap();
-            assert_eq!(encoded, expected);
-            assert_eq!(codec::decode::<Increments>(expected).unwrap(), increments);
-        }
     }
 }

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Terms, Transaction};
-use kv_port::{Commit, Error, Grant};
-use kv_server_machine::native_txn::{Rejection, TransactionCommand, uses_plain};
+use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Transaction};
+use kv_port::{Error, Grant};
+use kv_server_machine::native_txn::{Commit, Rejection, uses_plain};
 use raft_node::command::Record;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -84,24 +84,15 @@ impl Write for NativeTxn {
 
     async fn propose(self, context: &WriteContext<'_>) -> Result<Committed, Error> {
         let WriteContext { space, id, ref sender, deadline } = *context;
-        let Commit { transaction, terms, is_bound, increments } = &self.commit;
-        let attempt = proposal::Attempt::new(id, &(transaction, terms, is_bound, increments))?;
-        let terms = match terms {
-            None if *is_bound && transaction.grant_ms.is_some() => {
-                Some(bound_leases::terms(space.runtime, &space.running.node)?)
-            }
-            terms => terms.clone(),
-        };
-        wait_until_moved(space.runtime, space.running, transaction, terms.as_ref(), deadline).await?;
-        let command = match terms {
-            terms if !increments.is_empty() => {
-                TransactionCommand::Increment(transaction.clone(), terms, increments.clone())
-            }
-            None => TransactionCommand::Transaction(transaction.clone()),
-            Some(terms) => TransactionCommand::With(transaction.clone(), terms),
-        };
-        let compacted = results::hidden_before(space.running, transaction);
-        let record = proposal::commit(&space.running.node, attempt, command, sender, deadline).await?;
+        let attempt = proposal::Attempt::new(id, &self.commit.digested())?;
+        let mut commit = self.commit.clone();
+        if commit.is_bound && commit.terms.is_none() && commit.transaction.grant_ms.is_some() {
+            commit.terms = Some(bound_leases::terms(space.runtime, &space.running.node)?);
+        }
+        wait_until_moved(space.runtime, space.running, &commit, deadline).await?;
+
+        let compacted = results::hidden_before(space.running, &commit.transaction);
+        let record = proposal::commit(&space.running.node, attempt, commit.into(), sender, deadline).await?;
         Ok(Committed { commit: self.commit, record, compacted })
     }
 
@@ -126,12 +117,11 @@ impl Write for NativeTxn {
 async fn wait_until_moved(
     runtime: &Runtime,
     running: &Running,
-    transaction: &Transaction,
-    terms: Option<&Terms>,
+    commit: &Commit,
     deadline: Instant,
 ) -> Result<(), KvError> {
     // Polled, because this happens only after an update, and moved keys are no changes that a watch reports.
-    let is_plain = || running.node.look(|rows, _| uses_plain(rows, transaction, terms));
+    let is_plain = || running.node.look(|rows, _| uses_plain(rows, commit));
     while is_plain().map_err(|error| KvError::Disk { reason: error.to_string() })? {
         if runtime.now() >= deadline {
             return Err(KvError::Denied { reason: results::sentence(Rejection::PlainKeys) });

@@ -2,15 +2,16 @@
 
 use kv_client_protocol::api::{
     AuditReply, AuditRequest, BOUND_LEASE, ChangesReply, ChangesRequest, CloseRequest, CommitAnswer,
-    CommitRequest, CommitWithRequest, GetReply, GetRequest, HistoryReply, IncrementAnswer, IncrementRequest,
-    IncrementWithRequest, Increments, KeyRange, Kv, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
-    LeasesRequest, OpenRequest, Opened, PartReply, PartRequest, RangeReply, RangeRequest, ReadReply,
-    ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply, SpaceRequest, Terms,
-    TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply, WaitRequest, WatchReply,
-    WatchRequest, WriteAnswer, WriteRequest,
+    CommitRequest, CommitWithRequest, GetReply, GetRequest, HistoryReply, Increment, IncrementAnswer,
+    IncrementRequest, IncrementWithRequest, Increments, KeyRange, Kv, KvError, LeaseKeysReply,
+    LeaseKeysRequest, LeasesReply, LeasesRequest, OpenRequest, Opened, PartReply, PartRequest, RangeReply,
+    RangeRequest, ReadReply, ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply,
+    SpaceRequest, Terms, TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply,
+    WaitRequest, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
 use kv_port::history::KeysHash;
-use kv_port::{Commit, Error, RENEWALS_MAX, RequestContext};
+use kv_port::{Error, RENEWALS_MAX, RequestContext};
+use kv_server_machine::native_txn::Commit;
 use rpc_core::rpc::Ctx;
 
 use crate::service::admit::admission::Load;
@@ -44,15 +45,16 @@ impl Kv for Service {
     }
 
     async fn commit(&self, ctx: Ctx, request: CommitRequest) -> Result<CommitAnswer, KvError> {
-        self.commit_on(&ctx, request, None).await
+        Ok(self.commit_call(&ctx, request, None, Vec::new()).await?.answer)
     }
 
     async fn commit_with(&self, ctx: Ctx, request: CommitWithRequest) -> Result<CommitAnswer, KvError> {
-        self.commit_on(&ctx, request.request, Some(request.terms)).await
+        Ok(self.commit_call(&ctx, request.request, Some(request.terms), Vec::new()).await?.answer)
     }
 
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
-        self.increment_on(&ctx, request.into()).await
+        let IncrementWithRequest { request, terms, increments } = request.into();
+        self.commit_call(&ctx, request, terms, increments).await
     }
 
     async fn increment_with(
@@ -60,7 +62,7 @@ impl Kv for Service {
         ctx: Ctx,
         request: IncrementWithRequest,
     ) -> Result<IncrementAnswer, KvError> {
-        self.increment_on(&ctx, request).await
+        self.commit_call(&ctx, request.request, request.terms, request.increments).await
     }
 
     async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
@@ -88,13 +90,7 @@ impl Kv for Service {
     }
 
     async fn versions(&self, ctx: Ctx, request: VersionsRequest) -> Result<VersionsReply, KvError> {
-        let admitted = self.admit(&ctx, Operation::Versions(&request.key)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let read = move || read::versions(running, request.clone(), deadline);
-        admitted
-            .serve_as(self.admission.turns.serve(deadline, read), requests::read)
-            .await
-            .map(|reply| reply.versions)
+        Ok(self.history_for((&ctx).into(), request).await?.versions)
     }
 
     async fn history(&self, ctx: Ctx, request: VersionsRequest) -> Result<HistoryReply, KvError> {
@@ -153,24 +149,14 @@ impl Kv for Service {
 }
 
 impl Service {
-    /// Commits the transaction of a call, with terms if there are any.
-    pub(crate) async fn commit_on(
+    /// Commits the transaction of any of the four methods that carry one.
+    async fn commit_call(
         &self,
         ctx: &Ctx,
         request: CommitRequest,
         terms: Option<Terms>,
-    ) -> Result<CommitAnswer, KvError> {
-        let request = IncrementWithRequest { request, terms, increments: Vec::new() };
-        Ok(self.increment_on(ctx, request).await?.answer)
-    }
-
-    /// Commits the transaction of a call with any number of increments.
-    pub(in crate::service) async fn increment_on(
-        &self,
-        ctx: &Ctx,
-        request: IncrementWithRequest,
+        increments: Vec<Increment>,
     ) -> Result<IncrementAnswer, KvError> {
-        let IncrementWithRequest { request, terms, increments } = request;
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
         let CommitRequest { cluster, session, sequence, floor, transaction } = request;
         let id = WriteId { cluster, session, sequence, floor };
