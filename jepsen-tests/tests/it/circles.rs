@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 25] = [
+const CRATES: [&str; 24] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -36,7 +36,6 @@ const CRATES: [&str; 25] = [
     "kv-server/backup/src",
     "kv-server/etcd-file/src",
     "kv-server/http/src",
-    "kv-server/port/src",
     "kv-server/s3/src",
     "jepsen-tests/src",
 ];

@@ -25,7 +25,6 @@ fn sources() -> Vec<(PathBuf, String)> {
         "kv-server/http",
         "kv-server/machine",
         "kv-server/node",
-        "kv-server/port",
         "kv-server/s3",
         "kv-server/x509",
         "jepsen-tests",
@@ -177,7 +176,6 @@ fn no_manifest_plants_a_bug() {
         "kv-server/http",
         "kv-server/machine",
         "kv-server/node",
-        "kv-server/port",
         "jepsen-tests",
     ];
     let mut named = Vec::new();

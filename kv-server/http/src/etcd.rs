@@ -31,13 +31,15 @@ use futures_util::future::OptionFuture;
 use hyper::http::request::Parts;
 use hyper::{Request, StatusCode};
 use kv_client::api::AuthError;
-use kv_port::Error;
+use kv_server_node::types::Error;
 use rpc_core::runtime::BoxFuture;
 
 use self::keys::{compaction, hash, kv};
 use self::lease::keep_alive;
 pub(crate) use self::method::Method;
 use self::method::{Body, Callers, Serving, Work};
+pub use self::operator::cluster::ETCD_VERSION;
+pub(crate) use self::operator::cluster::version;
 use self::operator::{cluster, health, maintenance, member, snapshot};
 use self::wire::encoding::Encoding;
 use self::wire::exchange::{Answer, Answers};
@@ -53,9 +55,6 @@ use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
 use crate::request::leader;
 use crate::request::reply::HttpReply;
-
-pub use self::operator::cluster::ETCD_VERSION;
-pub(crate) use self::operator::cluster::version;
 
 /// Returns all methods for the metrics of gRPC.
 pub(crate) fn grpc_methods() -> impl Iterator<Item = GrpcMethod> {

@@ -26,8 +26,8 @@ use kv_client::api::{
     Age, At, Attach, Consistency, Increment, Increments, KeyRange, Operation, PAGE_KEYS_MAX, ReadReply,
     ReadRequest, Transaction, Wanted, WriteOp, check_key,
 };
-use kv_port::Error;
 use kv_server_machine::native_txn::Commit;
+use kv_server_node::types::Error;
 
 use self::conditions::{conditions, is_named};
 pub(crate) use self::outcome::error;

@@ -14,8 +14,8 @@ use hyper::header::{ALLOW, CONNECTION, DATE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use kv_client::api::Caller;
-use kv_port::answers::Reader;
-use kv_port::{Error, RequestContext};
+use kv_server_node::types::answers::Reader;
+use kv_server_node::types::{Error, RequestContext};
 use rpc_core::runtime::BoxFuture;
 
 use self::identity::{Identified, Unidentified};
@@ -31,10 +31,9 @@ use crate::request::body::{Upload, Whole};
 use crate::request::deadline::{self, Deadline};
 use crate::request::gateway::Gateway;
 use crate::request::guard::Denial;
-use crate::request::headers;
 use crate::request::horizon::Horizon;
-use crate::request::leader;
 use crate::request::reply::{self, Body, COVERED_SIZE_MAX, HttpReply, Type};
+use crate::request::{headers, leader};
 use crate::{etcd, plain};
 
 mod caller;

@@ -17,9 +17,8 @@ mod tls;
 mod unread;
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 
-use kv_port::Node;
+use kv_server_node::port::PortNode;
 use rpc_core::driver::system;
 use rpc_core::runtime::Runtime;
 use tokio::net::TcpStream;
@@ -31,7 +30,7 @@ use crate::server::{Serving, Tasks, open};
 
 /// Open port with its node.
 struct Port {
-    node: Arc<dyn Node>,
+    node: PortNode,
     runtime: Runtime,
     serving: Serving,
     /// Closes the port when it is dropped.
@@ -47,10 +46,10 @@ impl Port {
         Self::of(node::single().await, limits, config(change))
     }
 
-    fn of(node: Arc<dyn Node>, limits: Limits, config: Config) -> Self {
+    fn of(node: PortNode, limits: Limits, config: Config) -> Self {
         let (stop, stopped) = oneshot::channel();
         let shutdown = async { drop(stopped.await) };
-        let serving = open(config, limits, Arc::clone(&node), Box::pin(shutdown)).unwrap();
+        let serving = open(config, limits, node.clone(), Box::pin(shutdown)).unwrap();
         Self { node, runtime: runtime(), serving, _stop: stop }
     }
 

@@ -3,6 +3,7 @@
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
 //!
 //! Modules, each of which uses only earlier ones:
+//! - `source`: the interface to either kind of source
 //! - `cluster`, `link`: the client for a cluster of this store and its other end, and the choice of a client
 //! - `members`, `vault`: the other members of this cluster, with which it shares the key of the source's secrets
 //! - `gauge`, `fence_monitor`, `permit`: what this node knows of the source, and its right to fence it
@@ -11,7 +12,7 @@
 //! - `leader`: the copy, the stream of revisions and the switch
 //! - `runner`, `orders`: the task that runs these, and an operator's orders
 //!
-//! Both kinds of source are a `kv_port::source::Source`: pages of keys, a feed of the records that backups
+//! Both kinds of source are a `Source`: pages of keys, a feed of the records that backups
 //! have, and a fence. The source keeps nothing for its follower, and its history is the only queue.
 //!
 //! Each attempt of a leader claims an epoch, and steps of an earlier one have no effect. So any failure is
@@ -34,6 +35,7 @@ mod memory_estimate;
 mod orders;
 mod permit;
 mod runner;
+pub mod source;
 mod standby;
 mod vault;
 

@@ -2,6 +2,7 @@
 //!
 //! Modules, each of which uses only earlier ones:
 //! - `plant`, `memory`, `audit`: planted bugs, the division of a node's memory, and events for auditors
+//! - `types`: requests, answers and errors inside the process
 //! - `etcd_snapshot`: the state in snapshot files of etcd
 //! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
 //! - `backup`, `size`, `follow`: the leader's long work: backups, resizing, and following another cluster
@@ -35,3 +36,4 @@ mod service;
 pub mod size;
 #[doc(hidden)]
 pub mod startup;
+pub mod types;

@@ -1,4 +1,4 @@
-//! Serves the requests of the HTTP port: the implementation of [`kv_port::Node`]. It is not a public API.
+//! The node for callers in its own process: the HTTP server calls these methods.
 //!
 //! A request runs on one of the node's workers (`handle`). There it passes the same admission as a request over UDP,
 //! and is repeated while the node cannot serve it (`repeat`). A write gets a sequence number in one of the node's sessions (`writer`).
@@ -29,12 +29,6 @@ use kv_client_protocol::api::{
 };
 use kv_client_requests::load::ClusterLoad;
 use kv_client_requests::{Client, Token};
-use kv_port::history::{Compaction, KeysHash};
-use kv_port::txn::{Listing, Performed, Rest, TxnError};
-use kv_port::watch::Subscription;
-use kv_port::{
-    Answer, Credential, Error, Grant, MemberError, Node, RequestContext, Snapshot, Soon, View, Written, now,
-};
 use kv_server_machine::alarms::Raised;
 use kv_server_machine::native_txn::Commit;
 use kv_server_machine::txn::Txn;
@@ -42,6 +36,7 @@ use rpc_core::runtime::BoxFuture;
 
 pub use self::handle::{PortNode, Process};
 use self::handle::{Started, Thread, starting};
+pub use self::watch::Subscription;
 use crate::audit::Fault;
 use crate::replica::readiness;
 use crate::service::cluster::admin;
@@ -49,20 +44,28 @@ use crate::service::keys::commit::NativeTxn;
 use crate::service::keys::compaction::Compact;
 use crate::service::users::auth::ChangeAuth;
 use crate::service::{Running, Service};
+use crate::types::history::{Compaction, KeysHash};
+use crate::types::txn::{Listing, Performed, Rest, TxnError};
+use crate::types::{
+    Answer, Credential, Error, Grant, MemberError, RequestContext, Snapshot, Soon, View, Written, now,
+};
 
-impl Node for PortNode {
-    fn view(&self) -> Soon<View> {
+impl PortNode {
+    /// Returns what the header of each answer says about the node.
+    pub fn view(&self) -> Soon<View> {
         match self.started().map(view) {
             Some(Ok(view)) => now(Ok(view)),
             _ => Either::Right(Box::pin(wait_for_view(self.clone()))),
         }
     }
 
-    fn revision(&self) -> u64 {
+    /// Returns the revision that the node has applied or answered a write with; 0 while it is starting.
+    pub fn revision(&self) -> u64 {
         self.started().map_or(0, |started| started.running.node.stale_revision())
     }
 
-    fn status(&self) -> Answer<Status> {
+    /// Returns the status of the node. It may lack the counters.
+    pub fn status(&self) -> Answer<Status> {
         let node = self.clone();
         Box::pin(async move {
             let started = node.wait_for_start(&mut { STATUS_TIME_MAX }).await?;
@@ -71,7 +74,8 @@ impl Node for PortNode {
         })
     }
 
-    fn counted_status(&self) -> Answer<Status> {
+    /// Returns the status of the node with its counters.
+    pub fn counted_status(&self) -> Answer<Status> {
         self.ask_node(
             RequestContext { timeout: STATUS_TIME_MAX, ..RequestContext::port() },
             |call| async move {
@@ -81,7 +85,9 @@ impl Node for PortNode {
         )
     }
 
-    fn health(&self) -> Answer<Health> {
+    /// Returns whether the process and the disk of the node work. A node that is starting is healthy: to restart it
+    /// would make the start longer.
+    pub fn health(&self) -> Answer<Health> {
         let node = self.clone();
         Box::pin(async move {
             if node.started().is_none() {
@@ -102,18 +108,25 @@ impl Node for PortNode {
         })
     }
 
-    fn disk_stall(&self) -> Option<String> {
+    /// Returns a sentence while the disk does not complete its syncs, or the audit file is blocked. [`Self::health`] passes
+    /// then, because a restart would not help.
+    pub fn disk_stall(&self) -> Option<String> {
         match self.service()?.admission.audit_fault() {
             Some(fault @ Fault::Blocked(_)) => Some(fault.to_string()),
             _ => readiness::stall(&self.started()?.running.node),
         }
     }
 
-    fn check_data(&self) -> Result<(), Error> {
+    /// Checks that the node has had the cluster's data, and has not failed since. Reads check this themselves.
+    ///
+    /// # Errors
+    /// Fails with a refusal that clients repeat.
+    pub fn check_data(&self) -> Result<(), Error> {
         Ok(readiness::check_data(&self.started().ok_or_else(starting)?.running.node)?)
     }
 
-    fn alarms(&self) -> Answer<Vec<u64>> {
+    /// Returns the ids of the members for whose lack of space this node's writes are refused.
+    pub fn alarms(&self) -> Answer<Vec<u64>> {
         self.ask_node(RequestContext::port(), |call| async move {
             let service = call.service();
             let Some(running) = service.running() else { return Ok(Vec::new()) };
@@ -121,59 +134,72 @@ impl Node for PortNode {
         })
     }
 
-    fn raised_alarms(&self) -> Vec<Raised> {
+    /// Returns the alarms that last until they are disarmed, as far as the node knows.
+    pub fn raised_alarms(&self) -> Vec<Raised> {
         self.service().and_then(Service::running).map(Running::raised_alarms).unwrap_or_default()
     }
 
-    fn change_alarm(&self, context: RequestContext, alarm: Raised, is_raised: bool) -> Answer<bool> {
+    /// Raises or disarms such an alarm, and returns whether that was a change. A repetition does no harm.
+    pub fn change_alarm(&self, context: RequestContext, alarm: Raised, is_raised: bool) -> Answer<bool> {
         self.ask(context, move |call| async move {
             call.repeat(|| call.service().change_alarm(call.origin(), alarm, is_raised)).await
         })
     }
 
-    fn unreachable(&self) -> Vec<String> {
+    /// Returns a sentence for each member that runs, but that the node cannot reach.
+    pub fn unreachable(&self) -> Vec<String> {
         self.service().map(|service| service.cluster.silences.sentences()).unwrap_or_default()
     }
 
-    fn is_removed(&self) -> bool {
+    /// Returns whether the cluster has removed the node.
+    pub fn is_removed(&self) -> bool {
         self.service().is_some_and(|service| service.cluster.removal.is_removed())
     }
 
-    fn removed(&self) -> BoxFuture<()> {
+    /// Completes when the cluster has removed the node.
+    pub fn removed(&self) -> BoxFuture<()> {
         let node = self.clone();
         Box::pin(async move { node.start_awaited().await.server.service().cluster.removal.wait().await })
     }
 
-    fn metrics(&self) -> String {
+    /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
+    pub fn metrics(&self) -> String {
         match (&self.0.process, self.started()) {
             (Some(process), Some(started)) => process.metrics(&started.server),
             _ => String::new(),
         }
     }
 
-    fn data_size(&self) -> Option<u64> {
+    /// Returns the size of the node's data on its disk in bytes, if that is known.
+    pub fn data_size(&self) -> Option<u64> {
         self.0.process.as_ref()?.data_size()
     }
 
-    fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
+    /// Returns the status of the member at `address` (`host:port`), and the URL of its port if it has one.
+    pub fn member(&self, address: String) -> Answer<(Status, Option<String>)> {
         self.ask_node(RequestContext::port(), |call| members::member(call, address))
     }
 
-    fn cluster_load(&self, context: RequestContext) -> Answer<ClusterLoad> {
+    /// Returns the last minute of all members. Only for operators.
+    pub fn cluster_load(&self, context: RequestContext) -> Answer<ClusterLoad> {
         self.ask_node(context, members::load)
     }
 
-    fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
+    /// Returns the state of the backups as the member at `address` knows it, or this node without an address; `None` if
+    /// it makes none.
+    pub fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
         self.ask_node(RequestContext::port(), |call| members::backup_status(call, address))
     }
 
-    fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
+    /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
+    pub fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
         self.ask_node(RequestContext::port(), move |call| async move {
             Ok(call.service().wait_for_start().await.relations(asks_leader).await?)
         })
     }
 
-    fn change_members(
+    /// Changes the membership or the leader.
+    pub fn change_members(
         &self,
         context: RequestContext,
         change: MemberChange,
@@ -188,22 +214,27 @@ impl Node for PortNode {
         })
     }
 
-    fn roster(&self) -> Answer<Roster> {
+    /// Returns the members. With a leader, that includes every change that was answered before.
+    pub fn roster(&self) -> Answer<Roster> {
         self.ask_node(RequestContext::port(), |call| async move {
             let service = call.service();
             Ok(service.wait_for_start().await.recent_roster(service.runtime(), call.deadline).await?)
         })
     }
 
-    fn catch_up(&self) -> Answer<()> {
+    /// Waits until the node has applied all that a quorum has committed. Fails if it reaches none.
+    pub fn catch_up(&self) -> Answer<()> {
         self.ask(RequestContext::port(), |call| async move { Ok(call.service().logins().catch_up().await?) })
     }
 
-    fn member_id(&self, node: u64) -> u64 {
+    /// Returns the id of the member to which a node belongs.
+    pub fn member_id(&self, node: u64) -> u64 {
         self.started().map_or(node, |started| started.running.node.member_id(node))
     }
 
-    fn change_roster(
+    /// Changes the roster. The inner error is the leader's reason against the change. After an outer one, the change may
+    /// have been made unless the error is definite.
+    pub fn change_roster(
         &self,
         context: RequestContext,
         change: RosterChange,
@@ -217,11 +248,13 @@ impl Node for PortNode {
         })
     }
 
-    fn check_operator(&self, context: RequestContext) -> Answer<()> {
+    /// Checks that the client may make the requests of operators.
+    pub fn check_operator(&self, context: RequestContext) -> Answer<()> {
         self.ask(context, |call| async move { call.service().check_operator(call.origin()).await })
     }
 
-    fn defragment(&self, context: RequestContext) -> Answer<()> {
+    /// Gives the space of deleted keys back to the file system of the node.
+    pub fn defragment(&self, context: RequestContext) -> Answer<()> {
         let node = self.clone();
         Box::pin(async move {
             let done = node.perform(Thread::Node, context, |call| async move {
@@ -231,37 +264,45 @@ impl Node for PortNode {
         })
     }
 
-    fn snapshot(&self, context: RequestContext) -> Answer<Snapshot> {
+    /// Writes one state of the store to a snapshot file of etcd.
+    pub fn snapshot(&self, context: RequestContext) -> Answer<Snapshot> {
         Box::pin(snapshot::write(self.clone(), context))
     }
 
-    fn read(&self, context: RequestContext, request: ReadRequest) -> Answer<ReadReply> {
+    /// Reads a page of keys.
+    pub fn read(&self, context: RequestContext, request: ReadRequest) -> Answer<ReadReply> {
         Box::pin(loading::within_memory(self.clone(), context, request, |call, request| async move {
             call.repeat(|| call.service().read_for(call.origin(), request.clone())).await
         }))
     }
 
-    fn txn(&self, context: RequestContext, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
+    /// Performs a transaction with etcd's semantics. One that only reads is served from the state of the node, and any
+    /// other is committed exactly once.
+    pub fn txn(&self, context: RequestContext, txn: Txn) -> BoxFuture<Result<Performed, TxnError>> {
         txn::perform(self, context, txn)
     }
 
-    fn read_rest(&self, context: RequestContext, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
+    /// Reads the next page of a list in the answer of [`Self::txn`], once there is memory for it.
+    pub fn read_rest(&self, context: RequestContext, rest: Rest) -> BoxFuture<Result<Listing, TxnError>> {
         Box::pin(txn::read_rest(self.clone(), context, rest))
     }
 
-    fn history(&self, context: RequestContext, request: VersionsRequest) -> Answer<HistoryReply> {
+    /// Returns the versions of a key with their writers.
+    pub fn history(&self, context: RequestContext, request: VersionsRequest) -> Answer<HistoryReply> {
         Box::pin(loading::within_memory(self.clone(), context, request, |call, request| async move {
             call.repeat(|| call.service().history_for(call.origin(), request.clone())).await
         }))
     }
 
-    fn space(&self, context: RequestContext, request: SpaceRequest) -> Answer<SpaceReply> {
+    /// Returns the space that the keys below a prefix take.
+    pub fn space(&self, context: RequestContext, request: SpaceRequest) -> Answer<SpaceReply> {
         self.ask(context, move |call| async move {
             call.repeat(|| call.service().space_for(call.origin(), request.clone())).await
         })
     }
 
-    fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction> {
+    /// Compacts the revisions before `revision`, exactly once.
+    pub fn compact(&self, context: RequestContext, revision: u64) -> Written<Compaction> {
         self.settle(context, move |call| async move {
             let service = call.service();
             let write = call.begin_write();
@@ -273,32 +314,40 @@ impl Node for PortNode {
         })
     }
 
-    fn hash(&self, context: RequestContext, revision: Option<u64>) -> Answer<Option<KeysHash>> {
+    /// Returns the hash of the node's keys at a revision, or at the one that it has applied; `None` if the revision does
+    /// not exist yet. It takes as long as reading all keys.
+    pub fn hash(&self, context: RequestContext, revision: Option<u64>) -> Answer<Option<KeysHash>> {
         self.ask(context, move |call| async move {
             call.repeat(|| call.service().hash_for(&call.context, revision)).await
         })
     }
 
-    fn compacted(&self) -> u64 {
+    /// Returns the revision of the last compaction, as far as the node knows; 0 if there was none.
+    pub fn compacted(&self) -> u64 {
         self.service().and_then(Service::running).map_or(0, Running::compacted)
     }
 
-    fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Box<dyn Subscription>> {
+    /// Returns a subscription without watches. It creates one only while `token` is valid, if the client has one.
+    pub fn subscribe(&self, context: RequestContext, token: Option<Arc<str>>) -> Answer<Subscription> {
         Box::pin(watch::subscribe(self.clone(), context, token))
     }
 
-    fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {
+    /// Writes exactly once.
+    pub fn write(&self, context: RequestContext, op: WriteOp) -> Written<WriteReply> {
         self.settle(context, |call| async move {
             let write = call.begin_write();
             Ok(write.settle(|| call.service().write_for(call.origin(), &write, op.clone())).await?.reply)
         })
     }
 
-    fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply> {
+    /// Commits a transaction exactly once. Its results may have only the first keys of the ranges that it reads. A
+    /// rejection by the state machine is a [`WriteError::Refused`].
+    pub fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply> {
         Box::pin(self.increment(context, commit).map_ok(|(reply, _no_values)| reply))
     }
 
-    fn increment(&self, context: RequestContext, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
+    /// As [`Self::commit`], with the new values of the increments.
+    pub fn increment(&self, context: RequestContext, commit: Commit) -> Written<(CommitReply, Vec<i64>)> {
         self.settle(context, |call| async move {
             let write = call.begin_write();
             let attempt = || async {
@@ -310,27 +359,33 @@ impl Node for PortNode {
         })
     }
 
-    fn write_name(&self, caller: &Caller, token: &Token) -> String {
+    /// Returns the name of a write of unknown outcome as its client gets it.
+    pub fn write_name(&self, caller: &Caller, token: &Token) -> String {
         self.service().map_or_else(|| token.to_string(), |service| service.logins().write_name(caller, token))
     }
 
-    fn own_write(&self, context: RequestContext, name: String) -> Answer<Token> {
+    /// Returns the token in the output of [`Self::write_name`]. Fails if the write belongs to another user.
+    pub fn own_write(&self, context: RequestContext, name: String) -> Answer<Token> {
         self.ask(context, |call| users::own_write(call, name))
     }
 
-    fn resolve(&self, token: Token) -> Answer<Resolved> {
+    /// Settles a write of unknown outcome. The token must be one of [`Self::own_write`].
+    pub fn resolve(&self, token: Token) -> Answer<Resolved> {
         self.ask(RequestContext::port(), move |call| async move {
             call.writer().resolve(token, call.deadline).await
         })
     }
 
-    fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
+    /// Extends at most [`RENEWALS_MAX`] leases. Returns the time to live of each in milliseconds, or `None` if it has
+    /// ended. Fails if the client may not extend one of them.
+    pub fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
         self.ask(context, move |call| async move {
             call.repeat(|| call.service().renew_for(call.origin(), None, &leases)).await
         })
     }
 
-    fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply> {
+    /// Grants a lease exactly once, as [`Self::commit`] does. Its time to live has no limit.
+    pub fn grant(&self, context: RequestContext, grant: Grant) -> Written<CommitReply> {
         self.settle(context, move |call| async move {
             let write = call.begin_write();
             let settled = write
@@ -340,34 +395,42 @@ impl Node for PortNode {
         })
     }
 
-    fn lease_keys(&self, context: RequestContext, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
+    /// Returns a page of the keys of a lease that has more than [`Self::leases`] returns.
+    pub fn lease_keys(&self, context: RequestContext, request: LeaseKeysRequest) -> Answer<LeaseKeysReply> {
         self.ask(context, |call| async move {
             call.repeat(|| call.service().lease_keys_for(call.origin(), request.clone())).await
         })
     }
 
-    fn leases(&self, context: RequestContext, request: LeasesRequest) -> Answer<LeasesReply> {
+    /// Returns a page of leases.
+    pub fn leases(&self, context: RequestContext, request: LeasesRequest) -> Answer<LeasesReply> {
         self.ask(context, move |call| async move {
             call.repeat(|| call.service().leases_for(call.origin(), request)).await
         })
     }
 
-    fn requires_users(&self) -> bool {
+    /// Returns whether requests need a user, as far as the node knows.
+    pub fn requires_users(&self) -> bool {
         // A node without data cannot tell, and must not say that a client needs no login.
         self.check_data().is_err()
             || self.service().and_then(Service::running).is_some_and(Running::requires_users)
     }
 
-    fn limits(&self, caller: &Caller) -> bool {
+    /// Returns whether the rights of a client are checked, as far as the node knows. Those of a user with a key always are.
+    pub fn limits(&self, caller: &Caller) -> bool {
         self.check_data().is_err()
             || self.service().and_then(Service::running).is_some_and(|running| running.limits(caller))
     }
 
-    fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
+    /// Returns the client that shows a credential. Fails with [`Error::Auth`] if a user is needed and the credential
+    /// names none, and with other errors if the node cannot tell now.
+    pub fn identify(&self, credential: Credential<'_>) -> Soon<Login> {
         users::identify(self, credential)
     }
 
-    fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {
+    /// Waits until the user of a login is removed, and returns the reason for the client. Until then, the token counts
+    /// as used.
+    pub fn user_removed(&self, login: Login, token: Option<Arc<str>>) -> BoxFuture<Error> {
         let node = self.clone();
         Box::pin(async move {
             match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
@@ -377,17 +440,20 @@ impl Node for PortNode {
         })
     }
 
-    fn authenticate(&self, context: RequestContext, credentials: Credentials) -> Answer<AuthToken> {
+    /// Returns a token for a user whose password is right.
+    pub fn authenticate(&self, context: RequestContext, credentials: Credentials) -> Answer<AuthToken> {
         self.ask_node(context, |call| users::authenticate(call, credentials))
     }
 
-    fn auth(&self, context: RequestContext, question: AuthQuestion) -> Answer<AuthAnswer> {
+    /// Returns users, roles, or whether authentication is on.
+    pub fn auth(&self, context: RequestContext, question: AuthQuestion) -> Answer<AuthAnswer> {
         self.ask(context, |call| async move {
             call.repeat(|| call.service().auth_for(call.origin(), question.clone())).await
         })
     }
 
-    fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged> {
+    /// Changes users or roles exactly once.
+    pub fn change_auth(&self, context: RequestContext, change: AuthChange) -> Written<AuthChanged> {
         self.settle(context, |call| async move {
             let write = call.begin_write();
             let change = || ChangeAuth { users: &call.service().users, change: change.clone() };
@@ -395,7 +461,8 @@ impl Node for PortNode {
         })
     }
 
-    fn audit_refused(&self, context: RequestContext, request: String, reason: String) -> BoxFuture<()> {
+    /// Adds a request that the port itself has refused to the audit log, if the node has one.
+    pub fn audit_refused(&self, context: RequestContext, request: String, reason: String) -> BoxFuture<()> {
         let node = self.clone();
         Box::pin(async move {
             if let (Some(service), Some(address)) = (node.service(), context.address) {
@@ -405,7 +472,8 @@ impl Node for PortNode {
         })
     }
 
-    fn client(&self, context: RequestContext) -> Option<Client> {
+    /// Returns an ordinary client with the rights of `context`, for libraries such as the flows; `None` if there is none.
+    pub fn client(&self, context: RequestContext) -> Option<Client> {
         let client = self.0.process.as_ref()?.client().acting_as(context.login);
         Some(match context.address {
             Some(address) => client.acting_from(address),

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use kv_client::api::{Attach, KeyRange, MemberChange, Operation, Transaction};
-use kv_port::Node;
 use kv_server::audit::{AdminAction, AuditLog, Effect, Event, Fault, Record};
 use rpc_core::runtime::{BoxFuture, Runtime};
 

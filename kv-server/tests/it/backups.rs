@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_backup::{ArtifactWriter, Heading, Keep, Kind, Memory, Position, Until, prove};
 use kv_client::api::{KvBackupClient, PastReply, PastRequest, Point};
-use kv_port::{Node as _, RequestContext};
 use kv_server::backup::Schedule;
 use kv_server_machine::record::Record;
+use kv_server_node::types::RequestContext;
 use raft_node::machine::HistoryLimits;
 
 use crate::support::backups::{CRAWL, Mood, Moody, Site, keys, set, state};

@@ -9,10 +9,10 @@ use kv_client::api::{
     At, ChangesRequest, CommitReply, CommitRequest, KeyRange, KvBackupClient, KvClient, KvError, Opened,
     Operation, OperationResult, PastReply, PastRequest, Point, Transaction, VersionsRequest,
 };
-use kv_port::history::Compaction;
-use kv_port::watch::{Update, Watch};
-use kv_port::{Node as _, RequestContext};
 use kv_server::backup::Schedule;
+use kv_server_node::types::RequestContext;
+use kv_server_node::types::history::Compaction;
+use kv_server_node::types::watch::{Update, Watch};
 use rpc_core::rpc::CallError;
 
 use crate::support::backups::Site;

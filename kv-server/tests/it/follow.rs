@@ -10,10 +10,10 @@ use kv_client::api::{
     PastRequest, Point, SourceConfig, SourceKind, Standby,
 };
 use kv_client::{Outcome, Refusal};
-use kv_port::{Node, RequestContext};
 use kv_server::audit::{AuditLog, Effect, Event, KeyChange};
 use kv_server::backup::Schedule;
 use kv_server_machine::txn::{Delete, Op, Put, Txn};
+use kv_server_node::types::RequestContext;
 use raft_node::offline::REVISION_STEP;
 use raft_node::status::Role;
 use rpc_core::runtime::BoxFuture;

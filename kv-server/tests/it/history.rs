@@ -5,8 +5,8 @@ use std::time::Duration;
 use futures_util::future::join;
 use kv_client::Outcome;
 use kv_client::api::{KeyRange, KvError, MemberChange, WatchRequest};
-use kv_port::history::{Compaction, KeysHash};
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
+use kv_server_node::types::history::{Compaction, KeysHash};
 use raft_node::host::HistoryBudget;
 use raft_node::machine::HistoryLimits;
 

@@ -5,7 +5,7 @@ use kv_client::Changes;
 use kv_client::api::{
     Access, AuthError, Caller, KeyRange, KvNodeClient, Operation, TraceRequest, Transaction, Wanted,
 };
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
 
 use crate::support::cluster::{ALL, CALL, Cluster, address, on_cluster, others, put};
 use crate::support::last_minute::{SLOW_SYNC, load};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthChange, AuthError, Caller};
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 use rpc_core::driver::fault::LinkPolicy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 

@@ -7,8 +7,8 @@ use kv_client::Outcome;
 use kv_client::api::{
     At, Consistency, KeyRange, KvError, ReadRequest, VersionsRequest, Wanted, WatchRequest,
 };
-use kv_port::{Error, Node as _, RequestContext};
 use kv_server::server::ServerConfig;
+use kv_server_node::types::{Error, RequestContext};
 use raft_node::config::Timers;
 
 use crate::support::cluster::{ALL, CALL, Cluster, DEADLINE, key, others, simulate};

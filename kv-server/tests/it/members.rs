@@ -1,7 +1,6 @@
 //! Tests of the members as clients see them: through the library in a simulation, and through etcd's API of processes.
 
 use kv_client::api::{MemberChange, RosterChange, RosterError};
-use kv_port::Node;
 use rpc_core::rpc::CallError;
 use serde_json::{Value, json};
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use kv_client::api::{
     self, Access, AuthChange, Credentials, FollowOrder, KvStandbyClient, ROOT, SourceConfig, SourceKind,
 };
-use kv_port::source::{Pair, SourceError};
+use kv_server_node::follow::source::{Pair, SourceError};
 use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
 use rpc_core::security::Security;

@@ -10,9 +10,9 @@ use kv_client::api::{
     KeyRange, KvClusterClient, KvError, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
     SEQUENCE_WINDOW, Terms, Transaction, Wanted, WriteReply,
 };
-use kv_port::{Credential, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server::port::PortNode;
 use kv_server_machine::native_txn::Commit;
+use kv_server_node::types::{Credential, Error, MemberError, RequestContext, WriteError};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::sim::sweep;
 

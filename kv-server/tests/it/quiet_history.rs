@@ -1,8 +1,8 @@
 //! Watches from the current revision, after that has left the history of a quiet store.
 
 use kv_client::api::{Change, KeyRange, KvError, Operation, Transaction};
-use kv_port::watch::{Selection, Update, Watch};
-use kv_port::{Error, Node as _, RequestContext};
+use kv_server_node::types::watch::{Selection, Update, Watch};
+use kv_server_node::types::{Error, RequestContext};
 use raft_node::machine::HistoryLimits;
 
 use crate::support::cluster::{ALL, Cluster, DEADLINE, on_cluster};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use kv_client::Client;
 use kv_client::api::{WriteOp, WriteReply};
-use kv_port::{Node as _, RequestContext};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::Server;
+use kv_server_node::types::RequestContext;
 use rpc_core::sim::Capacity;
 use tempfile::TempDir;
 

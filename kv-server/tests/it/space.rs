@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kv_client::api::{Condition, Operation, Transaction};
-use kv_port::{Node, RequestContext};
 use kv_server_machine::txn::{Op, Put, Txn};
+use kv_server_node::types::RequestContext;
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others, put};
 use crate::support::space::{assert_refused, count, expect_use, set_quota};

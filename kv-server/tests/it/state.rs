@@ -9,8 +9,8 @@ use kv_client::api::{
     Transaction, VersionsRequest, WriteReply,
 };
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal};
-use kv_port::history::Compaction;
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
+use kv_server_node::types::history::Compaction;
 use raft_node::machine::HistoryLimits;
 use rpc_core::rpc::CallError;
 use rpc_core::sim::sweep;

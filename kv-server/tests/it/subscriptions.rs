@@ -9,8 +9,9 @@ use kv_client::api::{
     Access, AuthChange, AuthError, Caller, Change, KeyRange, KvError, Operation, Transaction,
 };
 use kv_client::{Client, CommitOutcome, Outcome};
-use kv_port::watch::{PAGE_SIZE_MAX, Selection, Subscription, Update, Watch};
-use kv_port::{Error, Node as _, RequestContext};
+use kv_server_node::port::Subscription;
+use kv_server_node::types::watch::{PAGE_SIZE_MAX, Selection, Update, Watch};
+use kv_server_node::types::{Error, RequestContext};
 use raft_node::machine::HistoryLimits;
 use rpc_core::sim::sweep;
 
@@ -20,7 +21,7 @@ use crate::support::users::{add, change, enable};
 /// Subscription, with the waits of a test.
 struct Stream {
     cluster: Cluster,
-    subscription: Box<dyn Subscription>,
+    subscription: Subscription,
 }
 
 impl Stream {

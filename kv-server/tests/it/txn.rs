@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthError, Caller, KeyRange, Relation, Wanted};
-use kv_port::txn::TxnError;
-use kv_port::{Node, WriteError};
 use kv_server_machine::txn::{Compare, Op, Put, Range, Target, Txn};
+use kv_server_node::types::WriteError;
+use kv_server_node::types::txn::TxnError;
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};
 use crate::support::txn::model::Whole;

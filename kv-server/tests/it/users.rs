@@ -8,7 +8,7 @@ use kv_client::api::{
     RenewRequest, Test, Transaction, VersionsRequest, Wanted,
 };
 use kv_client::{Client, CommitOutcome, Outcome, Reason, Refusal, Token};
-use kv_port::{Credential, Node as _, RequestContext};
+use kv_server_node::types::{Credential, RequestContext};
 use rpc_core::rpc::CallError;
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::{join, join_all, join3};
 use kv_client::Client;
 use kv_client::api::{Access, At, AuthChange, KeyRange, KvNodeClient, WriteReply};
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 use rpc_core::peer::Peer;
 use rpc_core::security::{KeyRing, KeySet, NodeKey, RingKeys, Security, SharedKey};
 use rpc_core::sim::sweep;

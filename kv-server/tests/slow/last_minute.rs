@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv_client::api::Caller;
 use kv_client::load::Cause;
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
 use rpc_core::driver::fault::LinkPolicy;
 
 use crate::support::cluster::{ALL, Cluster, address, on_cluster, on_idle_cluster, others, put};

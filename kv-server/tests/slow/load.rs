@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kv_client::api::{Caller, WriteOp};
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 use rpc_core::sim::Capacity;
 
 use crate::support::cluster::{ALL, Cluster, on_cluster, others, put};

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client::api::KeyRange;
-use kv_port::Node;
 use kv_server_machine::txn::{Op, Range, Txn};
 use rpc_core::driver::fault::LinkPolicy;
 

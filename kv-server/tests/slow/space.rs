@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use kv_client::api::{Access, Attach, Caller, KeyRange, Operation, SpaceRequest, SpaceUse, Transaction};
 use kv_client::survey::Survey;
 use kv_client::{Client, Lock};
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 
 use crate::support::cluster::{ALL, Cluster, key, on_cluster, others, put};
 use crate::support::space::{assert_refused, count, expect_use, set_quota};

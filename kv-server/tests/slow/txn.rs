@@ -2,9 +2,8 @@
 
 use kv_client::CommitOutcome;
 use kv_client::api::Transaction;
-use kv_port::Node;
-use kv_port::txn::{Done, TxnError};
 use kv_server_machine::txn::{Op, Order, Range, SortBy, Txn};
+use kv_server_node::types::txn::{Done, TxnError};
 use raft_node::machine::HistoryLimits;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;

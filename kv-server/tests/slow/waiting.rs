@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kv_client::api::{Access, Caller, KeyRange};
 use kv_client::{Changes, Lock};
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
 use rpc_core::security::Security;
 use rpc_core::sim::sweep;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kv_client::api::Caller;
 use kv_client::load::ClusterLoad;
-use kv_port::{Node as _, RequestContext};
+use kv_server_node::types::RequestContext;
 
 use crate::support::cluster::Cluster;
 

@@ -2,12 +2,11 @@
 
 use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::api::{Attach, CommitReply, Operation, Transaction};
-use kv_port::{Node, RequestContext};
 use kv_server::port::PortNode;
+use kv_server_node::types::RequestContext;
 use rpc_core::driver::fault::LinkPolicy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -47,7 +46,7 @@ impl Port {
         let mut config = kv_http::Config::new((Ipv4Addr::LOCALHOST, 2_379).into());
         config.memory = 0;
         let (sender, connections) = unbounded_channel();
-        let node = Arc::new(cluster.port(node));
+        let node = cluster.port(node);
         kv_http::testing::serve_streams(
             cluster.clock.clone(),
             config,

@@ -1,8 +1,8 @@
 //! Helpers of the tests in `port`.
 
 use kv_client::api::{Caller, WriteReply};
-use kv_port::{Node, RequestContext};
 use kv_server::port::PortNode;
+use kv_server_node::types::RequestContext;
 
 use crate::support::cluster::put;
 

@@ -1,7 +1,7 @@
 //! Helpers of the tests in `readiness`.
 
 use kv_client::api::{Caller, Consistency, KeyRange, KvError, LeasesRequest, ReadRequest, Wanted};
-use kv_port::{Error, Node, RequestContext};
+use kv_server_node::types::{Error, RequestContext};
 use rpc_core::rpc::CallError;
 
 use crate::support::cluster::{CALL, Cluster, get};

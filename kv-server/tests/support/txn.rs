@@ -4,11 +4,11 @@ pub(crate) mod model;
 
 use bytes::Bytes;
 use kv_client::api::{Item, KeyRange};
-use kv_port::answers::AnswerMemory;
-use kv_port::txn::{Branch, Done, Listing, TxnError, wire_size};
-use kv_port::{Node, RequestContext};
 use kv_server::port::PortNode;
 use kv_server_machine::txn::{Delete, Op, Put, Range, Txn};
+use kv_server_node::types::RequestContext;
+use kv_server_node::types::answers::AnswerMemory;
+use kv_server_node::types::txn::{Branch, Done, Listing, TxnError, wire_size};
 
 use crate::support::cluster::{Cluster, key};
 use crate::support::txn::model::Whole;

@@ -15,9 +15,9 @@ use kv_client::api::{
 };
 use kv_http::testing::{Tasks, serve_streams};
 use kv_http::{Config, Serving};
-use kv_port::{Node, RequestContext};
 use kv_server::port::{PortNode, Process};
 use kv_server::server::{Server, ServerConfig};
+use kv_server_node::types::RequestContext;
 use raft_node::config::Timers;
 use raft_node::machine::HistoryLimits;
 use rpc_core::runtime::{BoxFuture, Runtime};
@@ -140,7 +140,7 @@ impl Port {
         let (listener, connections) = mpsc::unbounded_channel();
         let (stop, stopped) = oneshot::channel();
         let shutdown = Box::pin(async { drop(stopped.await) });
-        let serving = serve_streams(runtime, config, Arc::new(node.clone()), connections, shutdown).unwrap();
+        let serving = serve_streams(runtime, config, node.clone(), connections, shutdown).unwrap();
         Self { runtime: cluster.clock.clone(), cluster, level, node, listener, serving, stop }
     }
 

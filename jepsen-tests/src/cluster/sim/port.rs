@@ -3,7 +3,6 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::port::PortNode;
@@ -28,13 +27,8 @@ impl SimPort {
         let (close, closing) = oneshot::channel();
         let config = kv_http::Config::new(address);
         let shutdown = Box::pin(async { drop(closing.await) });
-        let serving = kv_http::testing::serve_streams(
-            runtime.clone(),
-            config,
-            Arc::new(node.clone()),
-            connections,
-            shutdown,
-        );
+        let serving =
+            kv_http::testing::serve_streams(runtime.clone(), config, node.clone(), connections, shutdown);
         let serving = serving.expect("the default configuration is valid");
         let served = node.clone();
         let closed = runtime.spawn("http", async move {

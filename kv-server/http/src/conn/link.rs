@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use kv_port::answers::Reader;
+use kv_server_node::types::answers::Reader;
 use parking_lot::Mutex;
 
 use crate::config::Access;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use kv_client::api::{
     Access, AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, Credentials, KeyRange, Permission,
 };
-use kv_port::Error;
+use kv_server_node::types::Error;
 
 use super::call::{identity, recent};
 use super::message::permission::Type;

@@ -2,8 +2,8 @@
 
 use kv_client::CommitOutcome;
 use kv_client::api::{CommitReply, Performed, Terms, Transaction};
-use kv_port::View;
 use kv_server_machine::native_txn::Commit;
+use kv_server_node::types::View;
 
 use super::message::ResponseHeader;
 use super::wire::convert::int;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream;
 use kv_client::api::{Attach, Candidacy, Candidates, Item};
-use kv_port::watch::Selection;
+use kv_server_node::types::watch::Selection;
 
 use self::queue::{QueueTicket, clients, commit_guarded};
 use super::call::identity;

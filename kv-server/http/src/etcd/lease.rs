@@ -7,7 +7,7 @@ use kv_client::api::{
     Caller, Consistency, Lease, LeaseKeysRequest, LeasesRequest, Operation, OperationResult, PAGE_KEYS_MAX,
     TTL_MS_MIN, Transaction,
 };
-use kv_port::Grant;
+use kv_server_node::types::Grant;
 
 use super::call::{commit, identity, performed};
 use super::message::{

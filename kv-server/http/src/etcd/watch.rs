@@ -13,8 +13,8 @@ use futures_util::future::OptionFuture;
 use futures_util::stream;
 use hyper::body::Frame;
 use kv_client::api::KvError;
-use kv_port::Error;
-use kv_port::watch::Update;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::Update;
 use rpc_core::runtime::BoxFuture;
 
 use self::answers::Answers;

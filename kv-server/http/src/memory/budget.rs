@@ -1,5 +1,5 @@
 //! Memory budget of the port: connections and requests are charged to one of its shares. Answers have a part
-//! of their own, with the rules of [`kv_port::answers`].
+//! of their own, with the rules of [`kv_server_node::types::answers`].
 //!
 //! Three rules keep a share available while some clients misbehave:
 //! - The last eighth of a share is for hosts that hold little of it, and the sixteenth before it for such connections.
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use kv_port::answers::{AnswerMemory, Reader};
+use kv_server_node::types::answers::{AnswerMemory, Reader};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};

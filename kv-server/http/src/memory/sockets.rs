@@ -15,7 +15,8 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-use kv_port::answers::{self, Delivery, LOOK_INTERVAL};
+use kv_server_node::types::answers;
+use kv_server_node::types::answers::{Delivery, LOOK_INTERVAL};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::SetOnce;
 

@@ -1,6 +1,6 @@
 //! Operations on keys that this port has served through etcd's API, under the names of etcd's metrics.
 
-use kv_port::txn::{Branch, Done};
+use kv_server_node::types::txn::{Branch, Done};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 

@@ -5,7 +5,7 @@ mod probes;
 use std::time::Duration;
 
 use hyper::StatusCode;
-use kv_port::Error;
+use kv_server_node::types::Error;
 
 use crate::request::gateway::Gateway;
 use crate::request::reply::{self, HttpReply, Type};

@@ -8,7 +8,7 @@ use kv_client::api::{
     PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, SpaceRequest, VersionsRequest,
     Wanted, check_key,
 };
-use kv_port::{Error, RequestContext};
+use kv_server_node::types::{Error, RequestContext};
 use serde::Serialize;
 
 use super::folders;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kv_client::api::{FolderEntry, Folders, QuotaStatus, ReadReply, ReadRequest, SpaceReply, SpaceUse};
-use kv_port::Error;
+use kv_server_node::types::Error;
 use serde::Serialize;
 
 use super::rights::Rights;

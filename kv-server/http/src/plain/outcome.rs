@@ -5,8 +5,8 @@ use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};
 use kv_client::api::{CommitReply, Denial, KvError, Resolved, Unknowable, WriteReply};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
-use kv_port::{Error, WriteError};
 use kv_server_machine::native_txn::Commit;
+use kv_server_node::types::{Error, WriteError};
 use serde::Serialize;
 
 use crate::request::reply::{self, HttpReply, Type};

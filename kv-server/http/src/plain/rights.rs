@@ -4,7 +4,7 @@ use kv_client::api::{
     Access, At, AuthAnswer, AuthError, AuthQuestion, Caller, KeyRange, Permission, ROOT, ReadReply,
     ReadRequest,
 };
-use kv_port::Error;
+use kv_server_node::types::Error;
 
 use crate::request::gateway::Gateway;
 

@@ -11,8 +11,9 @@ use hyper::StatusCode;
 use hyper::body::Frame;
 use hyper::http::request::Parts;
 use kv_client::api::{At, Change, KeyRange, KvError};
-use kv_port::Error;
-use kv_port::watch::{Page, Subscription, Update, Watch};
+use kv_server_node::port::Subscription;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::{Page, Update, Watch};
 use rpc_core::runtime::BoxFuture;
 
 use super::outcome::{error, refused};
@@ -77,11 +78,7 @@ fn position(id: &[u8]) -> Result<At, String> {
 }
 
 /// Subscribes to the changes after a revision, and returns the id of the cluster too.
-async fn begin(
-    gateway: &Gateway,
-    keys: KeyRange,
-    after: Option<At>,
-) -> Result<(Box<dyn Subscription>, u128), Error> {
+async fn begin(gateway: &Gateway, keys: KeyRange, after: Option<At>) -> Result<(Subscription, u128), Error> {
     keys.check()?;
     let mut subscription = gateway.subscribe().await?;
     let has_caught_up = subscription.catch_up().await;

@@ -12,8 +12,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client::api::Change;
-use kv_port::Error;
-use kv_port::watch::{Page, Subscription};
+use kv_server_node::port::Subscription;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::Page;
 
 pub(crate) use self::fragments::{CHUNK_SIZE_MAX, fragments, lines};
 pub(crate) use self::page_cache::{Format, PageCache};
@@ -24,7 +25,7 @@ pub(crate) type Encode = fn(Format, Vec<Change>) -> Vec<u8>;
 
 /// Subscription, with the messages that it has begun to send.
 pub(crate) struct Sender {
-    pub(crate) subscription: Box<dyn Subscription>,
+    pub(crate) subscription: Subscription,
     page_cache: Arc<PageCache>,
     encode: Encode,
     parts: VecDeque<Part>,
@@ -42,11 +43,7 @@ enum Part {
 }
 
 impl Sender {
-    pub(crate) fn new(
-        subscription: Box<dyn Subscription>,
-        page_cache: Arc<PageCache>,
-        encode: Encode,
-    ) -> Self {
+    pub(crate) fn new(subscription: Subscription, page_cache: Arc<PageCache>, encode: Encode) -> Self {
         Self { subscription, page_cache, encode, parts: VecDeque::new(), loan: None }
     }
 
@@ -107,7 +104,7 @@ impl Sender {
         let (subscription, encode) = (&mut self.subscription, self.encode);
         let load = move || {
             // The subscription is not `Sync`, so the future must not hold a shared reference.
-            let changes = subscription.as_mut().read(&label.page);
+            let changes = subscription.read(&label.page);
             async move { Ok(encode(label.format, changes.await?)) }
         };
         let (loan, bytes) = self.page_cache.lend(label, load).await?;

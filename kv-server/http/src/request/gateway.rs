@@ -13,10 +13,11 @@ use kv_client::api::{
     RenewRequest, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
-use kv_port::answers::Reader;
-use kv_port::watch::{Selection, Subscription, Update, Watch};
-use kv_port::{Answer, Error, MemberError, Node, RequestContext, WriteError};
 use kv_server_machine::native_txn::Commit;
+use kv_server_node::port::{PortNode, Subscription};
+use kv_server_node::types::answers::Reader;
+use kv_server_node::types::watch::{Selection, Update, Watch};
+use kv_server_node::types::{Answer, Error, MemberError, RequestContext, WriteError};
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::sync::SetOnce;
 
@@ -63,7 +64,7 @@ impl Deref for Gateway {
 /// Shared state of all requests.
 pub(crate) struct Shared {
     /// Node of the port, which decides what each client may do.
-    pub(crate) node: Arc<dyn Node>,
+    pub(crate) node: PortNode,
     pub(crate) runtime: Runtime,
     pub(crate) site: Site,
     pub(crate) budget: Budget,
@@ -110,7 +111,7 @@ impl Drop for WatchPermit {
 impl Gateway {
     /// Creates the state for clients that have not said who they are. Streams end when `closing` is set.
     pub(crate) fn new(
-        node: Arc<dyn Node>,
+        node: PortNode,
         runtime: Runtime,
         site: Site,
         limits: Limits,
@@ -119,7 +120,7 @@ impl Gateway {
     ) -> Self {
         let budget = Budget::new(runtime.clone(), limits.memory);
         let shared = Shared {
-            members: Members::new(Arc::clone(&node), runtime.clone()),
+            members: Members::new(node.clone(), runtime.clone()),
             leader: Leader::new(),
             traffic,
             page_cache: Arc::new(PageCache::new(&budget, limits.memory / 8)),
@@ -303,7 +304,7 @@ impl Gateway {
     }
 
     /// Returns a subscription without watches for the client.
-    pub(crate) fn subscribe(&self) -> Answer<Box<dyn Subscription>> {
+    pub(crate) fn subscribe(&self) -> Answer<Subscription> {
         self.node.subscribe(self.context(), self.token.clone())
     }
 

@@ -9,7 +9,7 @@ use futures_util::{Stream, StreamExt};
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use hyper::{HeaderMap, Response, StatusCode};
-use kv_port::answers::Reader;
+use kv_server_node::types::answers::Reader;
 use serde::Serialize;
 
 use crate::memory::budget::Charge;

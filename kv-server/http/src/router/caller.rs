@@ -2,7 +2,7 @@
 
 use hyper::http::request::Parts;
 use kv_client::api::Caller;
-use kv_port::Credential;
+use kv_server_node::types::Credential;
 
 use super::identity::{Identified, Unidentified};
 use super::{Form, Router};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kv_client::api::{AuthError, Caller, Login};
-use kv_port::Error;
+use kv_server_node::types::Error;
 
 use crate::request::guard::Denial;
 

@@ -4,7 +4,7 @@
 //! hashed about once a minute. The port keeps no cache of its own: one would answer guesses without these pauses.
 
 use kv_client::api::{AuthError, Caller, Credentials, KvError};
-use kv_port::{Credential, Error, RequestContext};
+use kv_server_node::types::{Credential, Error, RequestContext};
 
 use super::Router;
 use super::identity::{Identified, Unidentified};

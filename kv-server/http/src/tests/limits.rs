@@ -112,7 +112,7 @@ async fn a_bad_configuration_is_refused_at_once() {
     let start = |change: &dyn Fn(&mut Config)| {
         let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
         change(&mut config);
-        let node = Arc::clone(&port.node);
+        let node = port.node.clone();
         open(config, Limits::default(), node, Box::pin(std::future::pending())).unwrap_err()
     };
     let address = port.serving.address();

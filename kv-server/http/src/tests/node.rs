@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthChange, AuthChanged, KeyRange, Permission, ROOT, WriteOp, WriteReply};
-use kv_port::{Node, RequestContext};
 use kv_server_node::port::PortNode;
 use kv_server_node::server::{Server, ServerConfig};
+use kv_server_node::types::RequestContext;
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;
@@ -35,14 +35,14 @@ pub(super) async fn start(
 }
 
 /// Waits until the node commits writes, and returns it as its port sees it.
-pub(super) async fn ready(server: &Server, runtime: &Runtime) -> Arc<dyn Node> {
+pub(super) async fn ready(server: &Server, runtime: &Runtime) -> PortNode {
     let node = PortNode::of(server, runtime);
     node.write(context(), WriteOp::Delete { key: "missing".into() }).await.unwrap();
-    Arc::new(node)
+    node
 }
 
 /// Starts a cluster of one node in real time. It ends with the test's runtime.
-pub(super) async fn single() -> Arc<dyn Node> {
+pub(super) async fn single() -> PortNode {
     let runtime = runtime();
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let config = NodeConfig::new(1, vec![(1, socket.local_addr().to_string())]);

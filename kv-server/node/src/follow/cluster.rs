@@ -10,9 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kv_client_protocol::api::{Credentials, Denial, SourceConfig};
-use kv_port::source::{
-    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Reply, Source, SourceError,
-};
 use kv_server_machine::lease::SourceLease;
 use kv_server_machine::record::Record;
 use raft_node::resolver::KnownAddresses;
@@ -24,6 +21,9 @@ pub(crate) use self::serve::serve;
 use self::wire::FollowedClient;
 pub(crate) use self::wire::{Answer, Followed, Question, followed_services};
 use crate::backup::changes::ChangeCursor;
+use crate::follow::source::{
+    Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Reply, Source, SourceError,
+};
 
 /// Upper half of the client id of each socket of a node. A UDP port for members only also serves a follower.
 pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");

@@ -3,13 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
-use kv_port::source::{KeyPage, PAGE_KEYS_MAX};
 use kv_server_machine::follow::KeyTotals;
 use kv_server_machine::keys::PLAIN_SIZE_FULL;
 use kv_server_machine::record::replay::version_of;
 use kv_server_machine::record::{KeyVersion, Record};
 use kv_server_machine::{HUGE_VALUE_SIZE_MAX, KEY_SIZE_MAX, keys};
 use raft_node::machine::VersionsRead;
+
+use crate::follow::source::{KeyPage, PAGE_KEYS_MAX};
 
 /// Key that differs.
 pub(super) enum Difference {

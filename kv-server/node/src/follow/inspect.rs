@@ -4,13 +4,13 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{Finding, InspectRequest, Inspected, KvError, NextPage, SourceConfig};
-use kv_port::source::{Access, Depth, Head, KeyPage, Source, SourceError};
 use kv_server_machine::follow::KeyTotals;
 
 use super::difference::{Difference, compare, misfit};
 use super::memory_estimate::{index_size, memory_shortage};
 use super::standby::Follow;
 use crate::etcd_snapshot::EtcdUsers;
+use crate::follow::source::{Access, Depth, Head, KeyPage, Source, SourceError};
 
 /// Inspects a page.
 ///

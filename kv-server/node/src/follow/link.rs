@@ -4,7 +4,6 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 
 use kv_client_protocol::api::{SourceConfig, SourceKind};
-use kv_port::source::{Pair, Source};
 use parking_lot::Mutex;
 use raft_node::resolver::KnownAddresses;
 use rpc_core::driver::DatagramSocket;
@@ -13,6 +12,7 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeyRing, RingKeys};
 
 use super::cluster::{ClusterSource, MEMBER_LABEL};
+use crate::follow::source::{Pair, Source};
 
 /// What a node needs of its machine to reach other sources than a cluster with its own key.
 pub trait Outside: Send + Sync {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::{FollowOrder, FollowPhase, FollowStatus, KvError, SourceConfig, SourceKind};
-use kv_port::source::{Depth, Presence, SourceError};
 use kv_server_machine::follow::{Command, Objection, Order, Outcome};
 use raft_node::offline::revisions_to_skip;
 use raft_node::outcome::Consistency;
@@ -14,6 +13,7 @@ use super::inspect::{denied, require_other};
 use super::members::MemberQuestion;
 use super::runner::start_if_due;
 use super::standby::Follow;
+use crate::follow::source::{Depth, Presence, SourceError};
 use crate::replica::proposal;
 
 /// Commits an order, and returns the state after it.

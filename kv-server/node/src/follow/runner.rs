@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::{join, join4, try_join};
 use kv_client_protocol::api::{FollowPhase, SourceKind, Standby};
-use kv_port::source::{Depth, Head, Presence, SourceError};
 use kv_server_machine::follow;
 use kv_server_machine::follow::{Fence, Step};
 use raft_node::outcome::Consistency;
@@ -21,6 +20,7 @@ use super::leader::switch::beside_stream;
 use super::leader::upkeep::copy_access;
 use super::leader::work::{Stop, Work};
 use super::standby::Follow;
+use crate::follow::source::{Depth, Head, Presence, SourceError};
 use crate::replica::readiness;
 
 /// Starts the task if the cluster follows a source or has one to fence, and there is none. It ends with that duty.

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use kv_client_protocol::api::{
     FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby,
 };
-use kv_port::source::{Head, Pair, Presence, Source, SourceError};
 use kv_server_machine::follow::{Fence, Follower, OldSite, Relations};
 use kv_server_machine::{KvMachine, follow, rows_of};
 use parking_lot::{Mutex, MutexGuard};
@@ -28,6 +27,7 @@ use super::link::{Links, Outside};
 use super::members::{MemberQuestion, Members};
 use super::permit::FencePermit;
 use super::vault::Vault;
+use crate::follow::source::{Head, Pair, Presence, Source, SourceError};
 use crate::plant;
 use crate::replica::memory_budget::MemoryBudget;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
 use kv_client_requests::Client;
-use kv_port::{Answer, Error, RequestContext, WriteError, Written};
 use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;
 
@@ -16,6 +15,7 @@ use crate::replica::workers::WhileAwaited;
 use crate::server::Server;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
+use crate::types::{Answer, Error, RequestContext, WriteError, Written};
 
 /// Parts of a node's process that the node itself does not know. A simulated node has none.
 pub trait Process: Send + Sync {
@@ -32,7 +32,11 @@ pub trait Process: Send + Sync {
     fn client(&self) -> Client;
 }
 
-/// Node for the tasks of its port. It exists before the node has started. Cheap to clone.
+/// Node for callers in the same process. It exists before the node has started, and requests wait for that. Cheap to clone.
+///
+/// A request with a [`RequestContext`] passes the node's admission, and is repeated over changes of the leader until its time
+/// is over. It begins when its future is first polled. A write is then settled even if the future is dropped, and other
+/// requests end. The futures are boxed, so that they are compiled with this crate.
 #[derive(Clone)]
 pub struct PortNode(pub(super) Arc<Shared>);
 

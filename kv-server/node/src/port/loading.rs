@@ -4,11 +4,10 @@
 //! that the admission lets in are in memory without a room. The request waits outside the node's admission, where it would
 //! hold up others, and reads again.
 
-use kv_port::answers::Reservation;
-use kv_port::{Error, RequestContext};
-
 use super::handle::{Call, PortNode};
 use crate::service::admit::turns::AnswerSize;
+use crate::types::answers::Reservation;
+use crate::types::{Error, RequestContext};
 
 enum Loaded<T> {
     /// The room lasts until the answer is with its connection, which encodes and charges it.

@@ -9,11 +9,11 @@ use kv_client_protocol::api::{
     Status,
 };
 use kv_client_requests::load::{ClusterLoad, Missing};
-use kv_port::{Error, MemberError};
 use rpc_core::rpc::{CallError, Remote};
 
 use super::handle::Call;
 use super::repeat::Failure;
+use crate::types::{Error, MemberError};
 
 /// Returns the member at `address` for calls.
 async fn remote(call: &Call, address: &str) -> Result<Remote, Error> {

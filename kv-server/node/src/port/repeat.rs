@@ -4,9 +4,10 @@
 use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
 use rpc_core::rpc::retry::{Attempts, Backoff};
 use rpc_core::runtime::{Instant, Runtime};
+
+use crate::types::Error;
 
 /// Attempt that was not served.
 pub(super) enum Failure {

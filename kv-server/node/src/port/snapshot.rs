@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
-use kv_port::{Error, RequestContext, Snapshot};
 use tokio::sync::oneshot;
 
 use super::handle::PortNode;
 use crate::etcd_snapshot;
+use crate::types::{Error, RequestContext, Snapshot};
 
 /// Writes the keys, leases, users and roles of one state to a file. The work ends if the future is dropped.
 pub(super) async fn write(node: PortNode, context: RequestContext) -> Result<Snapshot, Error> {

@@ -2,14 +2,14 @@
 
 use futures_util::FutureExt;
 use kv_client_protocol::api::KvError;
-use kv_port::answers::Reader;
-use kv_port::txn::{Listing, Performed, Rest, TxnError};
-use kv_port::{RequestContext, WriteError};
 use kv_server_machine::txn::Txn;
 use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::handle::{Call, PortNode, Thread};
 use crate::service::keys::txn::EtcdTxn;
+use crate::types::answers::Reader;
+use crate::types::txn::{Listing, Performed, Rest, TxnError};
+use crate::types::{RequestContext, WriteError};
 
 /// Performs a transaction, in the task of its caller if that has one.
 pub(super) fn perform(

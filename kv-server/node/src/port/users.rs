@@ -6,11 +6,11 @@ use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use kv_client_protocol::api::{AuthToken, Caller, Credentials, KvError, Login};
 use kv_client_requests::Token;
-use kv_port::{Credential, Error, RequestContext, Soon, now};
 
 use super::handle::{Call, PortNode};
 use super::repeat::Failure;
 use crate::service::admit::origin::Origin;
+use crate::types::{Credential, Error, RequestContext, Soon, now};
 
 /// Returns the client that shows a credential. That takes a task only if the node must catch up to tell.
 pub(super) fn identify(node: &PortNode, credential: Credential<'_>) -> Soon<Login> {

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use kv_client_protocol::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
 use kv_client_requests::Token;
 use kv_client_requests::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
-use kv_port::{Error, RequestContext, WriteError};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
@@ -19,6 +18,7 @@ use super::repeat::{Failure, repeat};
 use crate::plant;
 use crate::service::Service;
 use crate::service::admit::origin::{Origin, WriteId, WriteIdSource};
+use crate::types::{Error, RequestContext, WriteError};
 
 /// Sessions that all clients of the port share.
 pub(super) struct Writer {

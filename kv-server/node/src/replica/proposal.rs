@@ -35,7 +35,6 @@ use kv_client_protocol::api::{
     Denial, Expect, KEY_SIZE_MAX, KvError, Login, NAME_SIZE_MAX, ResolveRequest, Resolved, Standby, Txn,
     Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
-use kv_port::Error;
 use kv_server_machine as machine;
 use kv_server_machine::alarms::Alarm;
 use kv_server_machine::digest::Digest;
@@ -50,6 +49,7 @@ use rpc_core::runtime::Instant;
 use serde::Serialize;
 
 use super::refusal;
+use crate::types::Error;
 
 // A client that respects the window of the protocol also respects that of the log.
 const _: () = assert!(kv_client_protocol::api::SEQUENCE_WINDOW <= raft_node::command::SEQUENCE_WINDOW);

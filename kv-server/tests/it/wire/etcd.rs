@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 use serde_json::{Value, json};
 
 use super::half_page;

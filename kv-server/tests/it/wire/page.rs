@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use kv_client::api::{AuthChange, Caller, PAGE_KEYS_MAX};
-use kv_port::{Node, RequestContext};
+use kv_server_node::types::RequestContext;
 use serde_json::{Value, json};
 
 use crate::support::cluster::put;

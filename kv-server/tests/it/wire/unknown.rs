@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 use kv_client::api::Resolved;
 use kv_http::testing::message::{CompactionRequest, Done, PutRequest, PutResponse};
-use kv_port::Node;
 
 use crate::support::wire::grpc_client::{GrpcClient, Received};
 use crate::support::wire::unknown::{LONG_STALL, STALL, TIMED_OUT, client_with, stalled, time_out, writes};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use kv_client::api::{Item, KeyRange, Relation, Wanted};
-use kv_port::Error;
-use kv_port::txn::TxnError;
 use kv_server_machine::txn::{Compare, Delete, Op, Order, Put, Range, SortBy, Target, Txn};
+use kv_server_node::types::Error;
+use kv_server_node::types::txn::TxnError;
 use rpc_core::random::SeededRandom;
 
 /// Result of an operation with all its keys.

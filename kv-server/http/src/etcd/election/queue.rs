@@ -13,8 +13,8 @@ use kv_client::api::{
     ReadRequest, RenewRequest, Transaction,
 };
 use kv_client::{QueueStore, Reason, Refusal, wait_until_first};
-use kv_port::Error;
-use kv_port::watch::Selection;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::Selection;
 use parking_lot::Mutex;
 
 use crate::etcd::call::{Identity, commit, identity};

@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use kv_port::txn::{Branch, Done, Listing, Ranged};
+use kv_server_node::types::txn::{Branch, Done, Listing, Ranged};
 
 use crate::etcd::message::{
     DeleteRangeResponse, KeyValue, PutResponse, RangeResponse, ResponseHeader, ResponseOp, TxnResponse,

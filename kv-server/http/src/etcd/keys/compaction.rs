@@ -1,6 +1,6 @@
 //! Requests to compact the history.
 
-use kv_port::history::Compaction;
+use kv_server_node::types::history::Compaction;
 
 use crate::etcd::call::identity;
 use crate::etcd::message::{CompactionRequest, Done};

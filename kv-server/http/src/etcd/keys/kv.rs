@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{FutureExt, stream};
 use kv_client::api::{Item, KeyRange};
-use kv_port::txn::{Done, Listing, Performed, Rest, TxnError};
 use kv_server_machine::txn::{Op, Range, Txn};
+use kv_server_node::types::txn::{Done, Listing, Performed, Rest, TxnError};
 use rpc_core::runtime::BoxFuture;
 
 use super::{answer, request};
@@ -153,7 +153,7 @@ impl Answer {
 }
 
 fn rest_reader(gateway: &Gateway) -> impl ReadRest + use<> {
-    let node = Arc::clone(&gateway.node);
+    let node = gateway.node.clone();
     let context = gateway.context();
     move |rest: Rest| node.read_rest(context.clone(), rest)
 }

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt, stream};
 use kv_client::api::KvError;
-use kv_port::{Error, RENEWALS_MAX};
+use kv_server_node::types::{Error, RENEWALS_MAX};
 
 use super::seconds;
 use crate::etcd::call::recent;

@@ -1,8 +1,8 @@
 //! Requests of operators.
 
 use kv_client::api::{ChangeError, MemberChange, Role};
-use kv_port::MemberError;
 use kv_server_machine::alarms::{Alarm, Raised};
+use kv_server_node::types::MemberError;
 
 use super::cluster::ETCD_VERSION;
 use super::member;

@@ -7,7 +7,7 @@ mod fault;
 use std::time::Duration;
 
 use kv_client::api::{Roster, RosterChange, RosterMember, peer_address};
-use kv_port::MemberError;
+use kv_server_node::types::MemberError;
 
 pub(crate) use self::fault::of_change;
 use super::cluster;

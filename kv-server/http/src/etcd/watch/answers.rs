@@ -1,15 +1,15 @@
 //! Answers on a stream of watches, as bytes of gRPC or JSON. Their changes are added page by page.
 
-use std::io;
-use std::iter;
 use std::sync::Arc;
+use std::{io, iter};
 
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::Frame;
 use kv_client::api::KvError;
-use kv_port::Error;
-use kv_port::watch::{Page, Subscription};
+use kv_server_node::port::Subscription;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::Page;
 use prost::Message;
 use prost::encoding::int64;
 use tokio::task::yield_now;
@@ -38,7 +38,7 @@ pub(super) struct Answers {
 impl Answers {
     pub(super) fn new(
         gateway: &Arc<Gateway>,
-        subscription: Box<dyn Subscription>,
+        subscription: Subscription,
         encoding: Encoding,
         identity: Identity,
     ) -> Self {
@@ -46,8 +46,8 @@ impl Answers {
         Self { gateway: Arc::clone(gateway), sender, encoding, identity, has_ended: false, trailers: None }
     }
 
-    pub(super) fn subscription(&mut self) -> &mut (dyn Subscription + 'static) {
-        &mut *self.sender.subscription
+    pub(super) fn subscription(&mut self) -> &mut Subscription {
+        &mut self.sender.subscription
     }
 
     pub(super) fn have_ended(&self) -> bool {

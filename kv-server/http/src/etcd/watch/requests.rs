@@ -8,7 +8,7 @@ use std::future::pending;
 use std::mem;
 
 use futures_util::future::OptionFuture;
-use kv_port::watch::Subscription;
+use kv_server_node::port::Subscription;
 use rpc_core::runtime::BoxFuture;
 
 use super::watcher::Watcher;
@@ -104,7 +104,7 @@ impl Requests {
     }
 
     /// Begins the wait for the requests that have arrived, unless one is open.
-    pub(super) fn prepare(&mut self, subscription: &dyn Subscription) {
+    pub(super) fn prepare(&mut self, subscription: &Subscription) {
         if self.catching_up.is_none() && self.ready.is_empty() && !self.arrived.is_empty() {
             let waits = self.arrived.iter().any(Request::needs_catching_up);
             let caught_up = if waits { subscription.catch_up() } else { Box::pin(async { true }) };

@@ -1,7 +1,7 @@
 //! One watch: what its request means, and how etcd encodes its changes. This module has no I/O.
 
 use kv_client::api::Change;
-use kv_port::watch::{Selection, Watch};
+use kv_server_node::types::watch::{Selection, Watch};
 
 use crate::etcd::message::event::EventType;
 use crate::etcd::message::watch_create_request::FilterType;

@@ -11,9 +11,9 @@ use std::fmt::Display;
 use hyper::StatusCode;
 use kv_client::api::{AuthError, KvError, Standby};
 use kv_client::{Reason, Refusal, Token};
-use kv_port::txn::TxnError;
-use kv_port::{Error, WriteError};
 use kv_server_machine::alarms::Alarm;
+use kv_server_node::types::txn::TxnError;
+use kv_server_node::types::{Error, WriteError};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use hyper::body::Frame;
 use kv_client::api::Item;
-use kv_port::txn::{Listing, Rest, TxnError};
+use kv_server_node::types::txn::{Listing, Rest, TxnError};
 use prost::encoding::{WireType, encode_key, encode_varint, message};
 use rpc_core::runtime::BoxFuture;
 
@@ -214,8 +214,13 @@ const KEY_OVERHEAD: usize = 24;
 #[cfg(test)]
 mod tests {
     use futures_util::{FutureExt, TryStreamExt};
-    use kv_port::answers::{Reader, Reservation};
-    use kv_port::txn::{Branch, Done, Pages, Ranged, wire_size};
+    use kv_server_node::types::answers::Reader;
+    use kv_server_node::types::answers::Reservation;
+    use kv_server_node::types::txn::Branch;
+    use kv_server_node::types::txn::Done;
+    use kv_server_node::types::txn::Pages;
+    use kv_server_node::types::txn::Ranged;
+    use kv_server_node::types::txn::wire_size;
     use prost::Message;
     use rpc_core::sim::World;
 

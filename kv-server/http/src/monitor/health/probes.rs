@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use kv_client::api::{Consistency, KeyRange, ReadRequest, Wanted};
-use kv_port::RequestContext;
 use kv_server_machine::alarms::Alarm;
+use kv_server_node::types::RequestContext;
 use percent_encoding::percent_decode_str;
 use serde_json::json;
 

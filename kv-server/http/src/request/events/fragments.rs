@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use hyper::body::Frame;
-use kv_port::answers::{Reader, Reservation, SMALL_SIZE_MAX};
+use kv_server_node::types::answers::{Reader, Reservation, SMALL_SIZE_MAX};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum size in bytes of the parts of which pieces are made, and the size at which a piece is full while memory is

@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use kv_port::Error;
-use kv_port::watch::Page;
+use kv_server_node::types::Error;
+use kv_server_node::types::watch::Page;
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::SetOnce;
@@ -293,7 +293,8 @@ const ROOM_INTERVAL: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
-    use kv_port::watch::{Position, Selection};
+    use kv_server_node::types::watch::Position;
+    use kv_server_node::types::watch::Selection;
     use rpc_core::sim::World;
 
     use super::*;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::Standby;
-use kv_port::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, SourceError};
 use kv_server_machine::auth::AccessRows;
 use kv_server_machine::follow::{Command, Objection, Outcome, Relations, Step};
 use kv_server_machine::record::Record;
@@ -19,6 +18,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::wire::{Answer, Question};
 use crate::backup::changes::{ChangeCursor, read_keys};
+use crate::follow::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, SourceError};
 use crate::replica::{proposal, readiness, refusal};
 
 /// Answers a follower.

@@ -1,13 +1,13 @@
 //! Requests of a follower to a cluster of this store. They need the cluster's key, or the rights of root.
 
 use bytes::Bytes;
-use kv_port::source::{Head, Pair, SourceError};
 use kv_server_machine::lease::SourceLease;
 use raft_types::Lineage;
 use rpc_core::rpc::Ctx;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::changes::ChangeCursor;
+use crate::follow::source::{Head, Pair, SourceError};
 
 /// Service of a source. Two sites are updated one after the other, so variants are only ever added.
 #[rpc_core::service(name = "source")]
@@ -17,7 +17,7 @@ pub(crate) trait Followed {
     async fn ask(&self, ctx: Ctx, pair: Pair, question: Question) -> Result<Answer, SourceError>;
 }
 
-/// Request, mostly named after a method of [`Source`](kv_port::source::Source).
+/// Request, mostly named after a method of [`Source`](crate::follow::source::Source).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
     /// Needs no quorum.

@@ -1,11 +1,11 @@
 //! Fence of the source after a forced switch. That cluster may only have been cut off, or may be started again by mistake, and
 //! would then take writes beside its successor.
 
-use kv_port::source::SourceError;
 use kv_server_machine::follow::{OldSite, Step};
 use raft_node::offline::REVISION_STEP;
 
 use super::work::{Stop, Work};
+use crate::follow::source::SourceError;
 use crate::follow::standby::Follow;
 
 /// Makes one attempt.

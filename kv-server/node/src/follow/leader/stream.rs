@@ -8,7 +8,6 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_port::source::{Changes, Feed, SourceError};
 use kv_server_machine::follow::{Part, Step};
 use kv_server_machine::record::Record;
 use kv_server_machine::record::replay::version_of;
@@ -17,6 +16,7 @@ use raft_node::machine::{RowSet, VersionsRead};
 use raft_types::Tip;
 
 use super::work::{CHUNK_COUNT_MAX, CHUNK_SIZE_MAX, Chunk, Stop, Work, size_of};
+use crate::follow::source::{Changes, Feed, SourceError};
 
 /// Applies the source's revisions until something fails.
 pub(crate) async fn stream(work: &Work<'_>) -> Result<Infallible, Stop> {

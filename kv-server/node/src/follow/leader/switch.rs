@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use kv_client_protocol::api::{FollowPhase, NextPage, SourceKind};
-use kv_port::source::{Depth, SourceError};
 use kv_server_machine::follow::{Fence, Step};
 use rpc_core::runtime::Instant;
 
 use super::upkeep::{Asked, copy_access, copy_leases, copy_members};
 use super::work::{Stop, Work};
 use crate::follow::inspect::verify_page;
+use crate::follow::source::{Depth, SourceError};
 use crate::plant;
 
 /// Works according to the phase, until something fails.

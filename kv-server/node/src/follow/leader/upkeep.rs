@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use kv_port::source::{Access, LEASES_MAX, SourceError};
 use kv_server_machine::auth::AccessRows;
 use kv_server_machine::follow::{Fence, Step, UNKNOWN_TTL_MS};
 use kv_server_machine::lease::SourceLease;
@@ -11,6 +10,7 @@ use kv_server_machine::{auth, lease};
 
 use super::work::{CHUNK_SIZE_MAX, Stop, Work};
 use crate::etcd_snapshot::EtcdUsers;
+use crate::follow::source::{Access, LEASES_MAX, SourceError};
 
 /// Leases whose times to live are fetched.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::KvError;
-use kv_port::source::{Head, KeyPage, Source, SourceError};
 use kv_server_machine::follow::{Command, Follower, Order, Outcome, Step};
 use kv_server_machine::record::{KeyVersion, Record};
 use raft_types::{Descent, Lineage, Tip};
 
 use crate::follow::difference::misfit;
+use crate::follow::source::{Head, KeyPage, Source, SourceError};
 use crate::follow::standby::Follow;
 use crate::plant;
 use crate::replica::proposal;

@@ -19,7 +19,6 @@ use kv_client_protocol::api::{
     AuthChange, Branch, CALLER, Caller, CommitReply, Consistency, KeyRange, KvError, LOGIN, Login,
     Operation as Step, OperationResult, ReadRequest, Transaction, WriteOp, WriteReply,
 };
-use kv_port::Error;
 use kv_server_machine::rights::Needs;
 use kv_server_machine::{KvMachine, auth, rights};
 use raft_node::machine::VersionsRead;
@@ -34,6 +33,7 @@ use super::operation::{Confirmation, Operation};
 use crate::follow::start_if_due;
 use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service};
+use crate::types::Error;
 
 /// Client of a request, and the rights that the request needs.
 pub(crate) struct Access {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kv_client_protocol::api::{AuthChange, AuthError, Caller, Credentials, KvError, Login};
-use kv_port::Error;
 use raft_node::spans::{OpenSpan, TraceStep};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
@@ -26,6 +25,7 @@ use super::requests::Answer;
 use crate::measure::{FAILURES, Method, WRITES};
 use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service, answer_by};
+use crate::types::Error;
 
 /// Time for which a write waits at a node that lacks the format level. Its client then asks another one.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(1);

@@ -9,8 +9,6 @@ use kv_client_protocol::api::{
     AuthChange, AuthError, Branch, Caller, KeyRange, KvError, Operation as Step, OperationResult,
     Transaction, WriteOp,
 };
-use kv_port::Error;
-use kv_port::txn::Done;
 use kv_server_machine::txn::{Op, Txn};
 use rpc_core::rpc::scope;
 use rpc_core::runtime::{BoxFuture, Runtime};
@@ -21,6 +19,8 @@ use super::origin::Origin;
 use super::requests::Answer;
 use crate::audit::{AdminAction, AuditLog, Effect, Event, Fault, KeyChange, Record};
 use crate::service::Running;
+use crate::types::Error;
+use crate::types::txn::Done;
 
 /// Request whose end may be an event.
 pub(crate) struct Audited {
@@ -238,7 +238,7 @@ fn collect(transaction: Transaction, branch: Option<&Branch>, changes: &mut Vec<
 }
 
 /// As [`collect`], for a transaction with etcd's semantics.
-fn collect_txn(txn: &Txn, branch: Option<&kv_port::txn::Branch>, changes: &mut Vec<KeyChange>) {
+fn collect_txn(txn: &Txn, branch: Option<&crate::types::txn::Branch>, changes: &mut Vec<KeyChange>) {
     let ops: Vec<_> = match branch {
         Some(branch) => txn.branch(branch.held).iter().collect(),
         None => txn.ops().collect(),
@@ -274,8 +274,8 @@ mod tests {
         let put = |key: &'static str| Op::Put(Put { key: key.into(), ..Put::default() });
         let nested = Txn { failure: vec![put("b")], ..Txn::of(put("a")) };
         let whole = Txn { failure: vec![put("c")], ..Txn::of(Op::Txn(nested)) };
-        let failed = Done::Txn(kv_port::txn::Branch { held: false, results: Vec::new() });
-        let held = kv_port::txn::Branch { held: true, results: vec![failed] };
+        let failed = Done::Txn(crate::types::txn::Branch { held: false, results: Vec::new() });
+        let held = crate::types::txn::Branch { held: true, results: vec![failed] };
         for (txn_branch, expected) in [(Some(&held), &["b"][..]), (None, &["a", "b", "c"])] {
             let effect = Subject::Txn(whole.clone()).effect(&Answer { txn_branch, ..Answer::OK });
             let Some(Effect::Changed { changes, .. }) = effect else { panic!("{effect:?}") };

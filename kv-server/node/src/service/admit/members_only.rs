@@ -11,7 +11,6 @@
 //! key, they are open only as far as the HTTP port is, and otherwise need the password of a user with the role root.
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::Identity;
 
@@ -20,6 +19,7 @@ use super::operation::Operation;
 use super::origin::Origin;
 use crate::follow::cluster::MEMBER_LABEL;
 use crate::service::Running;
+use crate::types::Error;
 
 /// Rule by which the UDP port refuses clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,13 +5,13 @@ use kv_client_protocol::api::{
     AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
     TtlEventsRequest, WaitRequest, WriteOp, check_key,
 };
-use kv_port::Error;
 use kv_server_machine as machine;
 use kv_server_machine::rights::Needs;
 use kv_server_machine::txn::{Op, Put, Txn};
 
 use super::admission::Load;
 use crate::audit::AdminAction;
+use crate::types::Error;
 
 // The state machine must never refuse a command that is within the limits of the protocol.
 const _: () = assert!(kv_client_protocol::api::KEY_SIZE_MAX <= machine::KEY_SIZE_MAX);

@@ -3,12 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use kv_client_protocol::api::ADDRESS;
-use kv_port::{Error, RequestContext};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
 use rpc_core::security::Identity;
 
 pub(crate) use crate::replica::proposal::WriteId;
+use crate::types::{Error, RequestContext};
 
 /// Sender of a request.
 #[derive(Clone, Copy, Debug)]

@@ -8,7 +8,6 @@ use std::sync::atomic::AtomicU64;
 use kv_client_protocol::api::{
     AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply,
 };
-use kv_port::{Error, txn};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::measure::Histogram;
 use rpc_core::runtime::Instant;
@@ -16,6 +15,7 @@ use rpc_core::runtime::Instant;
 use super::recent::{Ended, LastMinute, Recent};
 use super::turns::AnswerSize;
 use crate::measure::{Method, WRITES};
+use crate::types::{Error, txn};
 
 /// Parts of an answer for the metrics and the audit log.
 pub(crate) struct Answer<'a> {

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use kv_port::Error;
 use kv_server_machine::alarms;
 use kv_server_machine::alarms::{Change, Raised};
 use rpc_core::runtime::{Instant, Runtime};
@@ -12,6 +11,7 @@ use crate::replica::memory_budget::MemoryBudget;
 use crate::service::Running;
 use crate::service::admit::access;
 use crate::service::keys::store_quota::submit;
+use crate::types::Error;
 
 impl Running {
     /// Returns the members for whose lack of space the writes at this node are refused: the leader if its disk is full,

@@ -2,7 +2,6 @@
 
 use kv_client_protocol::api::{MemberLoad, MemberTimes, RoundTrip, Timing, TraceSplit, TraceSplits};
 use kv_client_requests::load::{busiest_clients, busiest_prefixes};
-use kv_port::Error;
 use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::minute::Summary;
@@ -14,6 +13,7 @@ use crate::replica::workers::Workers;
 use crate::service::admit::recent::LastMinute;
 use crate::service::watches::WatchesState;
 use crate::service::{Running, aside};
+use crate::types::Error;
 
 /// Maximum number of clients, and of prefixes, in an answer. A report shows fewer, so its sums rarely lack a member's part.
 const ROWS_MAX: usize = 100;

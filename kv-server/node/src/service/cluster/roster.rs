@@ -5,12 +5,12 @@ use std::time::Duration;
 use kv_client_protocol::api::{
     ChangeError, Changed, KvError, Roster, RosterChange, RosterError, peer_address,
 };
-use kv_port::Error;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
 use crate::replica::refusal;
 use crate::service::Running;
+use crate::types::Error;
 
 impl Running {
     /// Returns the members after catching up with the leader, if that is possible soon. Operators need the list most

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Transaction};
-use kv_port::{Error, Grant};
 use kv_server_machine::native_txn::{Commit, Rejection, uses_plain};
 use raft_node::command::Record;
 use rpc_core::runtime::{Instant, Runtime};
@@ -18,6 +17,7 @@ use crate::service::Running;
 use crate::service::admit::access;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::requests::Answer;
+use crate::types::{Error, Grant};
 
 /// Time between two checks whether keys were moved.
 const MOVE_PAUSE: Duration = Duration::from_millis(20);

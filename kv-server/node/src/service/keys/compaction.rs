@@ -1,8 +1,6 @@
 //! Compactions that clients of etcd's API request: see [`kv_server_machine::compaction`].
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
-use kv_port::history::Compaction;
 use kv_server_machine::compaction;
 use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use raft_node::command::Record;
@@ -13,6 +11,8 @@ use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::requests::Answer;
+use crate::types::Error;
+use crate::types::history::Compaction;
 
 impl Running {
     /// Returns the last revision that is compacted, as far as this node knows.

@@ -7,8 +7,6 @@ use std::io;
 use bytes::Bytes;
 use flate2::Crc;
 use kv_client_protocol::api::KvError;
-use kv_port::history::KeysHash;
-use kv_port::{Error, RequestContext};
 use kv_server_machine::keys::Found;
 use kv_server_machine::{compaction, keys};
 use raft_node::host::{Compacted, PinError};
@@ -21,6 +19,8 @@ use crate::service::admit::admission::Load;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::{AdmissionState, access};
 use crate::service::{Running, answer_by};
+use crate::types::history::KeysHash;
+use crate::types::{Error, RequestContext};
 
 /// Hashes the keys at `revision`. Each page waits for a turn of its own.
 pub(in crate::service) async fn hash(

@@ -10,7 +10,6 @@
 use std::collections::BTreeMap;
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
 use parking_lot::Mutex;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
@@ -20,6 +19,7 @@ use rpc_core::runtime::Instant;
 use crate::replica::refusal;
 use crate::service::Running;
 use crate::service::admit::admitted::Admitted;
+use crate::types::Error;
 
 /// Owners of the sessions that were looked up: the first half of their nonces. They never change, and ids are never
 /// used again.

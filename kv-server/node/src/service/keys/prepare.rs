@@ -5,7 +5,6 @@
 //! the leader, are judged by their exact effects, and wait if the verdict depends on writes that are still in flight.
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
 use raft_node::outcome::WriteOutcome;
 use rpc_core::rpc::scope;
 use rpc_core::runtime::Instant;
@@ -18,6 +17,7 @@ use crate::replica::in_flight::Charge;
 use crate::replica::{memory_budget, refusal};
 use crate::service::admit::access;
 use crate::service::admit::origin::WriteId;
+use crate::types::Error;
 
 /// Id that no session has.
 const NO_SESSION: u64 = 0;

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{KvClient, KvError, Login, WriteAnswer, WriteOp, WriteRequest};
-use kv_port::Error;
 use rpc_core::rpc::{CallError, CallOutcome};
 use rpc_core::runtime::Instant;
 
@@ -16,6 +15,7 @@ use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::WriteId;
 use crate::service::admit::requests::Answer;
 use crate::service::admit::{access, requests};
+use crate::types::Error;
 
 impl Write for WriteOp {
     /// The answer, and the key of a put.

@@ -7,7 +7,6 @@ use kv_client_protocol::api::{
     Branch, CommitReply, Denial, Increments, KvError, Operation, OperationResult, Performed, Transaction,
     Wanted, no_lease,
 };
-use kv_port::Error;
 use kv_server_machine::alarms::Alarm;
 use kv_server_machine::native_txn::{Path, Rejection, TransactionAnswer};
 use kv_server_machine::{CHANGED_KEYS_MAX, keys};
@@ -19,6 +18,7 @@ use super::read::{Page, reach_own};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::requests::Answer;
+use crate::types::Error;
 
 /// Outcome of a transaction that the log has settled.
 pub(crate) enum Settled {

@@ -8,7 +8,6 @@ use kv_client_protocol::api::{
     CloseRequest, EndSessions, KvError, OpenRequest, Opened, ResolveRequest, Resolved, SESSIONS_MAX,
     SessionsEnded, Unknowable,
 };
-use kv_port::Error;
 use raft_node::outcome::OpenOutcome;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -17,6 +16,7 @@ use crate::replica::{proposal, refusal};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
+use crate::types::Error;
 
 // Clients show this limit to users.
 const _: () = assert!(SESSIONS_MAX == raft_node::command::SESSIONS_MAX);

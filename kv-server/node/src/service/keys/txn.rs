@@ -11,9 +11,6 @@
 use std::time::Duration;
 
 use kv_client_protocol::api::{KvError, Login};
-use kv_port::Error;
-use kv_port::answers::{Reader, Reservation};
-use kv_port::txn::{Branch, Done, Listing, Performed, Rest, TxnError};
 use kv_server_machine::etcd_txn::{KEPT_SIZE_MAX, RANGE_DELETES_MAX, compare, encoding};
 use kv_server_machine::native_txn::{Path, Rejection, TransactionAnswer};
 use kv_server_machine::txn::{Compare, Op, Txn, is_one_key};
@@ -36,6 +33,9 @@ use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests::Answer;
 use crate::service::{Running, Service, answer_by};
+use crate::types::Error;
+use crate::types::answers::{Reader, Reservation};
+use crate::types::txn::{Branch, Done, Listing, Performed, Rest, TxnError};
 
 mod answer;
 mod counts;

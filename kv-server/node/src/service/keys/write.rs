@@ -3,7 +3,6 @@
 //! An error before the proposal means that this attempt has no effect. From the proposal on, only the log decides.
 
 use kv_client_protocol::api::Login;
-use kv_port::Error;
 use rpc_core::runtime::Instant;
 
 use super::limits::Space;
@@ -12,6 +11,7 @@ use crate::service::Service;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Origin, WriteId, WriteIdSource};
 use crate::service::admit::requests::Answer;
+use crate::types::Error;
 
 /// Kind of write: all that the pipeline cannot do in the same way for each of them.
 pub(crate) trait Write: Send + Sync {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::{KvError, Login};
-use kv_port::{Error, RENEWALS_MAX};
 use kv_server_machine::native_txn::{RENEWED_MAX, Rejection, TransactionAnswer, TransactionCommand};
 use kv_server_machine::{KvMachine, lease, sender};
 use parking_lot::{Mutex, MutexGuard};
@@ -24,6 +23,7 @@ use crate::plant;
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::access;
+use crate::types::{Error, RENEWALS_MAX};
 
 const _: () = assert!(RENEWALS_MAX <= RENEWED_MAX);
 

@@ -5,7 +5,6 @@ use kv_client_protocol::api::{
     ResizeRequest, Resized, Roster, RosterChange, RosterError, SESSIONS_LISTED_MAX, SessionTable,
     SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
 };
-use kv_port::Error;
 use kv_server_machine::alarms::Raised;
 use raft_node::host::Export;
 use rpc_core::rpc::Ctx;
@@ -22,6 +21,7 @@ use crate::service::keys::sessions;
 use crate::service::{Service, answer_by};
 use crate::size::plan;
 use crate::size::plan::Admission;
+use crate::types::Error;
 
 impl KvCluster for Service {
     async fn roster(&self, ctx: Ctx) -> Result<Roster, KvError> {

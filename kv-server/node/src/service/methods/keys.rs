@@ -9,8 +9,6 @@ use kv_client_protocol::api::{
     SpaceRequest, Terms, TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply,
     WaitRequest, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
-use kv_port::history::KeysHash;
-use kv_port::{Error, RENEWALS_MAX, RequestContext};
 use kv_server_machine::native_txn::Commit;
 use rpc_core::rpc::Ctx;
 
@@ -22,6 +20,8 @@ use crate::service::keys::commit::NativeTxn;
 use crate::service::keys::{hash, read, sessions, space};
 use crate::service::leases::{lease_keys, list, ttl_events};
 use crate::service::{Running, Service, aside, read_aside};
+use crate::types::history::KeysHash;
+use crate::types::{Error, RENEWALS_MAX, RequestContext};
 
 impl Kv for Service {
     async fn open_session(&self, ctx: Ctx, request: OpenRequest) -> Result<Opened, KvError> {

@@ -6,13 +6,13 @@ use kv_client_protocol::api::{
     TraceRequest, TraceSplits, Traced, Version,
 };
 use kv_client_requests::UserKey;
-use kv_port::Error;
 use rpc_core::rpc::{Ctx, Never};
 
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::cluster::{admin, keys, load};
 use crate::service::{Service, answer_by, version};
+use crate::types::Error;
 
 impl KvNode for Service {
     async fn version(&self, _ctx: Ctx) -> Result<Version, Never> {

@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use kv_client_protocol::api::{FollowOrder, FollowStatus, InspectRequest, Inspected, KvError, KvStandby};
-use kv_port::Error;
-use kv_port::source::{Pair, SourceError};
 use rpc_core::rpc::Ctx;
 
 use crate::follow;
 use crate::follow::cluster;
 use crate::follow::cluster::{Answer, Followed, Question};
 use crate::follow::members::{MemberQuestion, StandbyMember};
+use crate::follow::source::{Pair, SourceError};
 use crate::service::admit::operation::Operation;
 use crate::service::admit::requests;
 use crate::service::{Running, Service, answer_by};
+use crate::types::Error;
 
 impl KvStandby for Service {
     // As the status of the node, it needs neither a right nor a quorum.

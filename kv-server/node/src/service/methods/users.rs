@@ -3,7 +3,6 @@
 use kv_client_protocol::api::{
     AuthAnswer, AuthChangeRequest, AuthChanged, AuthQuestion, AuthToken, Credentials, KvAuth, KvError,
 };
-use kv_port::Error;
 use rpc_core::rpc::Ctx;
 
 use crate::service::Service;
@@ -11,6 +10,7 @@ use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Origin, WriteId};
 use crate::service::users::auth;
 use crate::service::users::auth::ChangeAuth;
+use crate::types::Error;
 
 impl KvAuth for Service {
     async fn auth(&self, ctx: Ctx, question: AuthQuestion) -> Result<AuthAnswer, KvError> {

@@ -8,7 +8,6 @@ use kv_client_protocol::api::{
     AuthAnswer, AuthChange, AuthChanged, AuthError, AuthQuestion, AuthToken, Credentials, KeyRange, KvError,
     NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission,
 };
-use kv_port::Error;
 use kv_server_machine::auth::{AuthCommand, Settings, User};
 use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use kv_server_machine::{auth, follow};
@@ -27,6 +26,7 @@ use crate::service::admit::requests::Answer;
 use crate::service::admit::{access, requests};
 use crate::service::keys::prepare::Proposed;
 use crate::service::keys::write::{Write, WriteContext};
+use crate::types::Error;
 
 /// Change of users or roles, as a write of a session.
 pub(crate) struct ChangeAuth<'a> {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{AuthError, Caller, KvError, Login};
 use kv_client_requests::Token;
-use kv_port::Error;
 use kv_server_machine::rights::Needs;
 use kv_server_machine::{auth, rights, token_ends};
 use raft_node::machine::VersionsRead;
@@ -15,6 +14,7 @@ use super::tokens::{self, Claim, Signer, TokenTtl};
 use crate::replica::readiness;
 use crate::service::Running;
 use crate::service::admit::access;
+use crate::types::Error;
 
 /// Meaning of a token in one state.
 enum Meaning {

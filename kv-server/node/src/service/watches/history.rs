@@ -3,7 +3,6 @@
 use std::io;
 
 use kv_client_protocol::api::{AuditReply, AuditRequest, AuditedChange, ChangesRequest, KvError};
-use kv_port::Error;
 use raft_node::machine::VersionsRead;
 
 use super::Watches;
@@ -12,6 +11,7 @@ use super::watch::{Found, IfLarge};
 use crate::service::admit::admitted::Admitted;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::read::{self, writer};
+use crate::types::Error;
 
 impl Watches<'_> {
     /// Returns the next changes with their writers, or waits for one.

@@ -1,4 +1,4 @@
-//! Subscriptions: the engine of all watches, at the HTTP port ([`kv_port::watch`]) and over UDP (`watch`).
+//! Subscriptions: the engine of all watches, at the HTTP port ([`crate::types::watch`]) and over UDP (`watch`).
 //!
 //! One task compares each change with the watched ranges (`hub`), and marks the watches that have something to report
 //! (`registry`). A stream takes them in turn when it is polled, finds their changes in the history (`pages`), and loads
@@ -22,8 +22,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use kv_client_protocol::api::{Caller, KeyRange, Login, Standby};
-use kv_port::Error;
-use kv_port::watch::{Position, Selection, Update, Watch};
 use kv_server_machine::rights::Needs;
 use kv_server_machine::{compaction, follow, rights};
 use raft_node::host::{Compacted, Pin};
@@ -41,6 +39,8 @@ use crate::plant;
 use crate::replica::readiness;
 use crate::service::admit::admission::Client;
 use crate::service::admit::labels::Sender;
+use crate::types::Error;
+use crate::types::watch::{Position, Selection, Update, Watch};
 
 /// Watches of one stream.
 pub(crate) struct Subscriber {
@@ -168,7 +168,7 @@ impl Subscriber {
         self.hub.note_removal();
     }
 
-    /// As [`kv_port::watch::Subscription::progress_of`].
+    /// As [`crate::port::Subscription::progress_of`].
     pub(crate) fn progress_of(&self, id: i64) -> Option<u64> {
         self.hub.registry().progress_of(WatchId { stream: self.stream, id })
     }
@@ -178,13 +178,13 @@ impl Subscriber {
         self.hub.registry().position_of(WatchId { stream: self.stream, id })
     }
 
-    /// As [`kv_port::watch::Subscription::request_progress`].
+    /// As [`crate::port::Subscription::request_progress`].
     pub(crate) fn request_progress(&mut self) -> bool {
         let revision = self.revision();
         self.hub.registry().request_progress(self.stream, revision)
     }
 
-    /// As [`kv_port::watch::Subscription::poll_update`].
+    /// As [`crate::port::Subscription::poll_update`].
     pub(crate) fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update> {
         self.reported = None;
         // The timer starts only if a change comes too early, so a lone change wakes the stream once.
@@ -260,7 +260,7 @@ impl Subscriber {
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
     }
 
-    /// As [`kv_port::watch::Subscription::take_alike`].
+    /// As [`crate::port::Subscription::take_alike`].
     pub(crate) fn take_alike(&mut self, count_max: usize) -> Vec<i64> {
         let Some(Reported { source, wanted, next }) = &self.reported else { return Vec::new() };
         let ids = self.hub.registry().next_alike(self.stream, &source.feed, *wanted, count_max);

@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{At, Awaited, ClientLoad, KeyRange, KvError, Login, WaitReply, WaitRequest};
-use kv_port::Error;
-use kv_port::watch::{Position, Selection, Update};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::{Instant, Runtime};
@@ -28,6 +26,8 @@ use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::read::reach;
+use crate::types::Error;
+use crate::types::watch::{Position, Selection, Update};
 
 /// Time without a call after which a set ends.
 const IDLE_MAX: Duration = Duration::from_secs(30);

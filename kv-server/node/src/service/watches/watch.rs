@@ -9,8 +9,6 @@ use bytes::Bytes;
 use kv_client_protocol::api::{
     At, Change, ChangesReply, ChangesRequest, KeyRange, KvError, PartReply, PartRequest,
 };
-use kv_port::watch::Position;
-use kv_port::{Error, RequestContext};
 
 pub(super) use self::poll::{Found, IfLarge, LongPoll};
 use super::Watches;
@@ -19,6 +17,8 @@ use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::read::reach;
+use crate::types::watch::Position;
+use crate::types::{Error, RequestContext};
 
 impl<'a> Watches<'a> {
     /// Returns the next changes without waiting, from an offset within a revision.

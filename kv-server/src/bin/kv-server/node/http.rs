@@ -73,8 +73,7 @@ impl HttpPort {
         let tls = config.tls.clone();
         let unix_addresses = config.unix_addresses.clone();
         let is_guarded = has_credentials(&config);
-        let serving =
-            kv_http::serve_node(config, Arc::new(node.clone()), Box::pin(async { drop(closing.await) }));
+        let serving = kv_http::serve_node(config, node.clone(), Box::pin(async { drop(closing.await) }));
         let serving = serving.map_err(Exit::Http)?;
         if let (Some(files), Some(tls), Some(served)) = (files, tls, serving.certificate()) {
             files.follow(&runtime, tls, served).map_err(failed)?;

@@ -1,7 +1,7 @@
 //! Errors of changes of the members, with the codes and texts that etcd's clients compare.
 
 use kv_client::api::{ChangeError, RosterError};
-use kv_port::MemberError;
+use kv_server_node::types::MemberError;
 
 use crate::etcd::wire::fault::{Code, Fault};
 

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::vec;
 
 use kv_client_protocol::api::{At, KeyRange, Wanted};
-use kv_port::answers::Reader;
-use kv_port::txn::{Branch, Done, Listing, Ranged, TxnError};
 use kv_server_machine::etcd_txn::unreadable;
 use kv_server_machine::txn::{Delete, Op, Put, Range, Txn};
 use rpc_core::runtime::Instant;
@@ -17,6 +15,8 @@ use super::{listing, refused, sorting};
 use crate::plant;
 use crate::service::Running;
 use crate::service::keys::read;
+use crate::types::answers::Reader;
+use crate::types::txn::{Branch, Done, Listing, Ranged, TxnError};
 
 /// Effect of a transaction, as far as it is known without the state.
 pub(super) struct Outcome {

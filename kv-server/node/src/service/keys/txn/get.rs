@@ -1,7 +1,6 @@
 //! Range that asks for the present value of one key. One look at the state answers it, without a pin or memory for pages.
 
 use kv_client_protocol::api::{KvError, Wanted};
-use kv_port::txn::{Branch, Done, Listing, Performed, Ranged};
 use kv_server_machine::txn::{Op, Range, Txn, is_one_key};
 use raft_node::outcome::{Consistency, Read};
 use rpc_core::runtime::Instant;
@@ -9,6 +8,7 @@ use rpc_core::runtime::Instant;
 use super::selection::FREE_SIZE;
 use crate::service::Running;
 use crate::service::keys::read;
+use crate::types::txn::{Branch, Done, Listing, Performed, Ranged};
 
 /// Returns the key of a transaction that is such a range.
 pub(super) fn key_of(txn: &Txn) -> Option<&[u8]> {

@@ -7,8 +7,6 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client_protocol::api::Wanted;
-use kv_port::answers::Reservation;
-use kv_port::txn::{Listing, Pages, Ranged, Rest, TxnError};
 use kv_server_machine::txn::{Range, is_one_key};
 use kv_server_machine::walk::{Effort, Visited};
 use raft_node::machine::VersionsRead;
@@ -17,6 +15,8 @@ use rpc_core::runtime::BoxFuture;
 use super::reading::Reading;
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
+use crate::types::answers::Reservation;
+use crate::types::txn::{Listing, Pages, Ranged, Rest, TxnError};
 
 /// Number of pages between two that one member serves, up to which it need not count the rest of a list again.
 const PAGES_SKIPPED_MAX: u64 = 16;

@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
-use kv_port::Error;
-use kv_port::txn::TxnError;
 use kv_server_machine::KvMachine;
 use kv_server_machine::etcd_txn::compare;
 use kv_server_machine::txn::{Checked, Compare, Op, Target, Txn};
@@ -18,6 +16,8 @@ use raft_node::machine::{Version, VersionsRead};
 
 use super::counts::Counts;
 use super::view::View;
+use crate::types::Error;
+use crate::types::txn::TxnError;
 
 /// Size in bytes of a page. A page has at least one key, and may be larger for it.
 pub(super) const PAGE_SIZE: usize = 256 << 10;

@@ -1,12 +1,12 @@
 //! Keys of a range that belong to its answer, and the pages in which they are loaded.
 
 use kv_client_protocol::api::{Item, Wanted};
-use kv_port::answers::{Reader, Reservation};
-use kv_port::txn::{Listing, Rest, TxnError, wire_size};
 use kv_server_machine::txn::Range;
 use kv_server_machine::walk::Visited;
 
 use super::reading::{Noted, PAGE_SIZE, Reading};
+use crate::types::answers::{Reader, Reservation};
+use crate::types::txn::{Listing, Rest, TxnError, wire_size};
 
 /// Size in bytes of the keys of an answer that the charge for its request covers.
 pub(super) const FREE_SIZE: usize = 4 << 10;

@@ -10,8 +10,6 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_port::answers::{Reader, Reservation};
-use kv_port::txn::{Listing, Pages, Ranged, Rest, TxnError};
 use kv_server_machine::txn::{Order, Range, SortBy};
 use kv_server_machine::walk::{Effort, VALUE_COST, Visited};
 use raft_node::machine::{Version, VersionsRead};
@@ -20,6 +18,8 @@ use rpc_core::runtime::BoxFuture;
 use super::reading::{PAGE_SIZE, Reading};
 use super::selection::{Allowance, Extent, Page, passes, size_in};
 use super::view::View;
+use crate::types::answers::{Reader, Reservation};
+use crate::types::txn::{Listing, Pages, Ranged, Rest, TxnError};
 
 /// Memory of a key in a window besides its bytes and its value, with the free space in the nodes of the map.
 const ENTRY_OVERHEAD: usize = 2 * size_of::<(Rank, Entry)>();

@@ -8,8 +8,9 @@
 use std::mem;
 use std::time::Duration;
 
-use kv_port::watch::Page;
 use rpc_core::runtime::Instant;
+
+use crate::types::watch::Page;
 
 /// Minimum number of watches of the same keys, on all streams of a node, that causes a pause.
 const WATCH_COUNT_MIN: usize = 100;

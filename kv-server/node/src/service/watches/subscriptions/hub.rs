@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{KvError, Standby};
-use kv_port::Error;
-use kv_port::watch::Position;
 use kv_server_machine::{KvMachine, auth, compaction, follow};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
@@ -24,6 +22,8 @@ use super::registry::Registry;
 use crate::plant;
 use crate::service::admit::admission::Admission;
 use crate::service::admit::labels::Sender;
+use crate::types::Error;
+use crate::types::watch::Position;
 
 /// Shared state of all subscriptions of a node.
 pub(crate) struct Hub {

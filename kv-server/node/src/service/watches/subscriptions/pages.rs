@@ -7,7 +7,6 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client_protocol::api::{CHANGED_KEYS_MAX, Change, KeyRange};
-use kv_port::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
 use kv_server_machine::keys::Found;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::host::RowRange;
@@ -15,6 +14,7 @@ use raft_node::machine::{Version, VersionsRead};
 
 use crate::plant;
 use crate::service::keys::read::item;
+use crate::types::watch::{ITEM_OVERHEAD, PAGE_SIZE_MAX, Page, Position, Selection};
 
 /// Maximum number of changes that one read of the history looks at. No entry is applied meanwhile.
 pub(super) const LOOKED_AT_MAX: usize = 1_024;

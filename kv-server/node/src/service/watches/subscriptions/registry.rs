@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use kv_client_protocol::api::KeyRange;
-use kv_port::watch::{Position, Selection};
 use kv_server_machine::rows_of;
 use raft_node::host::{Pin, RangeIndex};
 
 use super::pages::{Division, Feed, Wanted};
 use crate::plant;
 use crate::service::admit::labels::Sender;
+use crate::types::watch::{Position, Selection};
 
 /// Watches of all streams.
 ///

@@ -4,14 +4,14 @@ use std::io;
 use std::sync::Arc;
 
 use kv_client_protocol::api::KvError;
-use kv_port::Error;
-use kv_port::watch::{Page, Position};
 use raft_node::host::{Compacted, Pin, PinError};
 use raft_node::machine::VersionsRead;
 
 use super::hub::Hub;
 use super::pages::{self, Changed, Feed};
 use crate::service::admit::admission::Client;
+use crate::types::Error;
+use crate::types::watch::{Page, Position};
 
 /// Keys of a watch, with a pin of their changes.
 #[derive(Clone)]

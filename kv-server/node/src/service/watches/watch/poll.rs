@@ -5,8 +5,6 @@ use std::io;
 use std::sync::Arc;
 
 use kv_client_protocol::api::{KeyRange, KvError};
-use kv_port::Error;
-use kv_port::watch::{Page, Position, Selection, Update};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -15,6 +13,8 @@ use crate::service::admit::labels::Sender;
 use crate::service::aside;
 use crate::service::watches::Watches;
 use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
+use crate::types::Error;
+use crate::types::watch::{Page, Position, Selection, Update};
 
 /// Call that waits for changes.
 pub(crate) struct LongPoll<'a> {

@@ -4,64 +4,11 @@
 //! them, and may read again. So a stream whose client takes nothing holds no values, and a revision of any size
 //! passes page by page.
 
-use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use futures_util::future::BoxFuture;
-use kv_client_protocol::api::{Change, KeyRange};
+use kv_client_protocol::api::KeyRange;
 
-use crate::error::Error;
-
-/// Watches of one stream. Dropping it ends them.
-///
-/// Each watch reports all changes from its start on, once and in order. It waits while the node has no leader, lags,
-/// or has not reached the start.
-pub trait Subscription: Send {
-    /// Waits until the node has applied all writes that were answered before this call. Without a leader, it gives up
-    /// within a moment and returns false.
-    ///
-    /// A client that has the answer to its write expects that a watch from now on begins after that write, and that
-    /// progress includes it. So call this after such a request has arrived, and before it is passed on.
-    fn catch_up(&self) -> BoxFuture<'static, bool>;
-
-    /// Returns the revision that the node has applied.
-    fn revision(&self) -> u64;
-
-    /// Adds a watch under an id that is not in use. Returns the present revision.
-    ///
-    /// Fails with `Compacted` if changes from the start on are not known, and with [`Error::Auth`] if the client may
-    /// not read the keys. After an error that is not final, the node cannot tell now.
-    fn add(&mut self, id: i64, watch: Watch) -> BoxFuture<'_, Result<u64, Error>>;
-
-    /// Removes a watch, if there is one with this id.
-    fn remove(&mut self, id: i64);
-
-    /// Returns the revision up to which a watch has reported everything, or `None` unless it waits for the next change.
-    fn progress_of(&self, id: i64) -> Option<u64>;
-
-    /// Asks for an [`Update::Progress`] at the present revision. Returns false if there will be none, because there is
-    /// no watch, or one that starts in the future.
-    fn request_progress(&mut self) -> bool;
-
-    /// Returns the next update.
-    fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update>;
-
-    /// Returns up to `count_max` other watches whose next update is the same as the last one, and counts that as taken.
-    /// Many watches of the same keys thus need only one turn.
-    fn take_alike(&mut self, count_max: usize) -> Vec<i64>;
-
-    /// Reads a page of the last update. Each call returns the same changes. Fails with `Compacted` if the node no
-    /// longer has them. The read takes a turn of the node, so it must be polled to its end, or dropped.
-    fn read(&self, page: &Page) -> BoxFuture<'static, Result<Vec<Change>, Error>>;
-}
-
-impl dyn Subscription {
-    /// Waits for the next update. Dropping the future loses nothing.
-    pub async fn update(&mut self) -> Update {
-        poll_fn(|cx| self.poll_update(cx)).await
-    }
-}
+use super::error::Error;
 
 /// Request for the changes of some keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,7 +51,7 @@ pub enum Update {
         /// Pages in their order. There is at least one, and none is empty.
         pages: Arc<[Page]>,
     },
-    /// Answer to [`Subscription::request_progress`]: all watches have reported everything up to this revision, and
+    /// Answer to `Subscription::request_progress`: all watches have reported everything up to this revision, and
     /// nothing after it.
     Progress(u64),
     /// A watch has ended, and is removed.

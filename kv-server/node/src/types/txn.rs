@@ -6,8 +6,8 @@ use bytes::Bytes;
 use kv_client_protocol::api::Item;
 use rpc_core::runtime::BoxFuture;
 
-use crate::answers::Reservation;
-use crate::error::WriteError;
+use super::answers::Reservation;
+use super::error::WriteError;
 
 /// Result of a transaction.
 #[derive(Debug)]
@@ -77,7 +77,7 @@ pub struct Listing {
     pub rest: Option<Rest>,
 }
 
-/// Keys of a list that were not read yet, for `Node::read_rest`. The node keeps their revision while this exists and is
+/// Keys of a list that were not read yet, for `LocalNode::read_rest`. The node keeps their revision while this exists and is
 /// read in time.
 pub struct Rest {
     /// Sum of their [`wire_size`].
@@ -113,7 +113,6 @@ impl Listing {
 
 impl Branch {
     /// Returns the size in bytes of the keys that its ranges have yet to read.
-    #[doc(hidden)]
     pub fn rest_size(&self) -> usize {
         let size = |done: &Done| match done {
             Done::Range(ranged) => ranged.keys.rest.as_ref().map_or(0, |rest| rest.size as usize),

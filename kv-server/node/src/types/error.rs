@@ -132,7 +132,7 @@ impl fmt::Display for Error {
 pub enum WriteError {
     /// The write has no effect and never will.
     Refused(Error),
-    /// The write may have taken effect, or may still do so. [`Node::resolve`](crate::Node::resolve) settles it.
+    /// The write may have taken effect, or may still do so. `LocalNode::resolve` settles it.
     Unknown(Token),
     /// The node stopped while it had the write, which may have taken effect. The token was lost with the node.
     Interrupted,
