@@ -283,8 +283,8 @@ impl SimCluster {
         let (cluster, started, security) = (self.clone(), runtime.clone(), self.security.clone());
         let level_max = self.level_max(node);
         runtime.spawn("node", async move {
-            let config = ServerConfig::new(config, security);
-            let starting = Server::start_holding(started, disk, socket, config, Arc::new(Literal), level_max);
+            let config = ServerConfig { level_max, ..ServerConfig::new(config, security) };
+            let starting = Server::start(started, disk, socket, config, Arc::new(Literal));
             let reason = match starting.await {
                 Ok(server) => {
                     cluster.started(node, &server);
@@ -313,7 +313,7 @@ impl SimCluster {
             server.set_prefix_quotas(quotas(&self.nodes));
         }
         if self.options.has_small_history {
-            server.limit_history(SMALL_HISTORY);
+            server.node().limit_history(SMALL_HISTORY);
         }
         let mut state = self.state();
         if server.node().condition().repair_count > 0 {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kv_backup::Keep;
 use kv_client::Client;
 use kv_server::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
-use kv_server::server::{BackupOptions, Options, Server, ServerConfig};
+use kv_server::server::{BackupOptions, Server, ServerConfig};
 use kv_server::startup::{End, Notice, StartupConfig, Surroundings};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::startup::{Source, StartupSettings};
@@ -378,14 +378,13 @@ impl Machines {
         StartupConfig {
             runtime,
             surroundings: Arc::new(Console { machines: self.clone(), number }),
-            options: Options {
+            server: ServerConfig {
                 profile: Some(Profile::new(name.clone(), urls, Vec::new())),
                 startup: StartupSettings { name, is_address_guessed, ..StartupSettings::default() },
                 size: self.layout.size(node.id),
                 backups,
-                ..Options::default()
+                ..ServerConfig::new(node, Security::insecure())
             },
-            server: ServerConfig::new(node, Security::insecure()),
             folder: self.get(number).volume.folder(),
             evidence: None,
             standing,

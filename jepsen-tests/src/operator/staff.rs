@@ -4,7 +4,7 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use kv_client::Client;
-use kv_client::api::{KvClusterClient, MemberChange, ResizeRequest};
+use kv_client::api::{KvSizeClient, MemberChange, ResizeRequest};
 use kv_server::folder::{FolderError, Refusal, Volume, names};
 use kv_server::offline;
 use kv_server::server::Server;
@@ -127,7 +127,7 @@ impl Operator {
     /// Orders the size that the cluster should have. Returns whether that is done.
     pub(super) async fn resize(&self) -> bool {
         let Some((number, _)) = self.leader() else { return false };
-        let leader = KvClusterClient::new(self.machines.peer.remote(self.machines.network.address(number)));
+        let leader = KvSizeClient::new(self.machines.peer.remote(self.machines.network.address(number)));
         let answer = leader.resize(ResizeRequest { size: self.count }).timeout(COMMAND_TIMEOUT).await;
         self.machines.note("operator", format!("resize to {}: {answer:?}", self.count));
         answer.is_ok()

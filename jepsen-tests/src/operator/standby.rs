@@ -47,7 +47,7 @@ async fn replace_source(operator: &mut Operator, outpost: &Outpost, standby: &Se
     let present = Images::take(operator);
     old.run(operator).await?;
     for (_, server) in operator.machines.servers() {
-        server.limit_history(HistoryLimits { size_max: u64::MAX, age_ms_max: 1_000 });
+        server.node().limit_history(HistoryLimits { size_max: u64::MAX, age_ms_max: 1_000 });
     }
     let has_compacted = || async {
         let oldest = operator.leader()?.1.node().look(|rows, _| rows.span().oldest);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use kv_server::folder::Orders;
-use kv_server::server::{Options, Server, ServerConfig, StartError};
+use kv_server::server::{Server, ServerConfig, StartError};
 use kv_server::startup::{AfterDamage, End, Notice, StartupConfig, Surroundings};
 use parking_lot::Mutex;
 use raft_node::NodeConfig;
@@ -61,7 +61,6 @@ impl Machine {
             runtime: runtime.clone(),
             surroundings: Arc::clone(&self) as _,
             server: ServerConfig::new(config, Security::insecure()),
-            options: Options::default(),
             folder,
             evidence: None,
             standing: standing.map_err(|error| format!("{error:?}"))?,

@@ -395,7 +395,7 @@ impl Sites {
             let reason = match Server::start(runtime, disk, socket, config, Arc::new(Literal)).await {
                 Ok(server) => {
                     if sites.has_small_history {
-                        server.limit_history(SMALL_HISTORY);
+                        server.node().limit_history(SMALL_HISTORY);
                     }
                     sites.state().servers.insert(node, server.clone());
                     server.fatal().await

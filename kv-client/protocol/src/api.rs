@@ -91,8 +91,8 @@ pub use raft_types::{
 };
 pub use service::{
     Kv, KvAuth, KvAuthClient, KvBackup, KvBackupClient, KvClient, KvCluster, KvClusterClient, KvNode,
-    KvNodeClient, KvStandby, KvStandbyClient, kv_auth_services, kv_backup_services, kv_cluster_services,
-    kv_node_services, kv_services, kv_standby_services,
+    KvNodeClient, KvSize, KvSizeClient, KvStandby, KvStandbyClient, kv_auth_services, kv_backup_services,
+    kv_cluster_services, kv_node_services, kv_services, kv_size_services, kv_standby_services,
 };
 pub use session::{CloseRequest, EndSessions, OpenRequest, Opened, SessionsRequest};
 

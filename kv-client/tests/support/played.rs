@@ -11,13 +11,13 @@ use bytes::Bytes;
 use kv_client::api::{
     Age, ChangeError, Changed, CommitReply, Connection, Connections, ConnectionsRequest, EndSessions, Expect,
     FaultsReply, FaultsRequest, FollowOrder, FollowStatus, GetReply, Health, Hint, HttpAddress,
-    InspectRequest, Inspected, JoinReply, JoinRequest, KeyUse, KvCluster, KvError, KvNode, KvStandby,
-    Learner, Learners, ListedSession, Member, MemberChange, MemberFaults, MemberFaultsRequest, MemberLoad,
-    Opened, PROTOCOL, QuotasReply, ResizeRequest, Resized, ResolveRequest, Resolved, Role, Roster,
-    RosterChange, RosterError, SESSIONS_MAX, SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes,
-    SnapshotOffer, SnapshotPart, SnapshotProgress, Status, TraceRequest, TraceSpan, TraceSplits, TraceStep,
-    Traced, Unknowable, Version, Versioned, WriteOp, WriteReply, WriteRequest, kv_cluster_services,
-    kv_node_services, kv_services, kv_standby_services,
+    InspectRequest, Inspected, KeyUse, KvCluster, KvError, KvNode, KvStandby, Learner, Learners,
+    ListedSession, Member, MemberChange, MemberFaults, MemberFaultsRequest, MemberLoad, Opened, PROTOCOL,
+    QuotasReply, ResolveRequest, Resolved, Role, Roster, RosterChange, RosterError, SESSIONS_MAX,
+    SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
+    SnapshotProgress, Status, TraceRequest, TraceSpan, TraceSplits, TraceStep, Traced, Unknowable, Version,
+    Versioned, WriteOp, WriteReply, WriteRequest, kv_cluster_services, kv_node_services, kv_services,
+    kv_standby_services,
 };
 use kv_client::{Client, Endpoint};
 use rpc_core::peer::Peer;
@@ -524,14 +524,6 @@ impl KvCluster for Node {
     }
 
     async fn roster_change(&self, _: Ctx, _: RosterChange) -> Result<Changed, RosterError> {
-        Err(not_simulated().into())
-    }
-
-    async fn resize(&self, _: Ctx, _: ResizeRequest) -> Result<Resized, ChangeError> {
-        Err(not_simulated().into())
-    }
-
-    async fn take_place(&self, _: Ctx, _: JoinRequest) -> Result<JoinReply, ChangeError> {
         Err(not_simulated().into())
     }
 

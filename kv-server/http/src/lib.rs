@@ -9,7 +9,7 @@
 //! - `router`, `server`: the choice of a request by its path, and the sockets
 //! - `source`, `peers`: no part of the port: the client with which a cluster follows etcd, and TLS between members
 //!
-//! It calls the methods of `PortNode`, and knows neither consensus nor storage.
+//! It calls the methods of `LocalServer`, and knows neither consensus nor storage.
 
 mod config;
 mod conn;

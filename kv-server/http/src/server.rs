@@ -23,7 +23,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
-use kv_server_node::port::PortNode;
+use kv_server_node::server::LocalServer;
 use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -122,7 +122,7 @@ impl Serving {
 /// # Errors
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
 #[doc(hidden)]
-pub fn serve_node(config: Config, node: PortNode, shutdown: BoxFuture<()>) -> io::Result<Serving> {
+pub fn serve_node(config: Config, node: LocalServer, shutdown: BoxFuture<()>) -> io::Result<Serving> {
     let limits = limits_of(&config);
     open(config, limits, node, shutdown)
 }
@@ -146,7 +146,7 @@ fn limits_of(config: &Config) -> Limits {
 pub(crate) fn open(
     mut config: Config,
     limits: Limits,
-    node: PortNode,
+    node: LocalServer,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
@@ -175,7 +175,7 @@ fn start(
     runtime: Runtime,
     config: Config,
     limits: Limits,
-    node: PortNode,
+    node: LocalServer,
     listeners: Listeners<impl Listener>,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
@@ -307,7 +307,7 @@ struct Connections {
     runtime: Runtime,
     budget: Budget,
     sockets: SocketMemory,
-    node: PortNode,
+    node: LocalServer,
     router: Arc<Router>,
     tls: Option<TlsAcceptor>,
     authorities: Option<Arc<ClientAuthorities>>,

@@ -18,7 +18,7 @@ mod unread;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use kv_server_node::port::PortNode;
+use kv_server_node::server::LocalServer;
 use rpc_core::driver::system;
 use rpc_core::runtime::Runtime;
 use tokio::net::TcpStream;
@@ -30,7 +30,7 @@ use crate::server::{Serving, Tasks, open};
 
 /// Open port with its node.
 struct Port {
-    node: PortNode,
+    node: LocalServer,
     runtime: Runtime,
     serving: Serving,
     /// Closes the port when it is dropped.
@@ -46,7 +46,7 @@ impl Port {
         Self::of(node::single().await, limits, config(change))
     }
 
-    fn of(node: PortNode, limits: Limits, config: Config) -> Self {
+    fn of(node: LocalServer, limits: Limits, config: Config) -> Self {
         let (stop, stopped) = oneshot::channel();
         let shutdown = async { drop(stopped.await) };
         let serving = open(config, limits, node.clone(), Box::pin(shutdown)).unwrap();

@@ -28,7 +28,6 @@ use tokio::sync::{Mutex, Notify};
 
 use self::inspector::Inspector;
 use self::lookup::Lookups;
-pub(crate) use self::lookup::Question;
 use self::progress::Progress;
 use self::uploader::Uploader;
 use self::verifier::Verifier;
@@ -39,6 +38,7 @@ pub(crate) mod changes;
 mod earlier;
 mod inspector;
 mod lookup;
+pub(crate) mod past;
 mod progress;
 mod schedule;
 mod successor;

@@ -3,14 +3,15 @@
 //! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
 //!
 //! Modules, each of which uses only earlier ones:
-//! - `source`: the interface to either kind of source
+//! - `source`, `propose`: the interface to either kind of source, and the way into the log
 //! - `cluster`, `link`: the client for a cluster of this store and its other end, and the choice of a client
 //! - `members`, `vault`: the other members of this cluster, with which it shares the key of the source's secrets
 //! - `gauge`, `fence_monitor`, `permit`: what this node knows of the source, and its right to fence it
-//! - `standby`: the `Follow` of a node, with its reads
+//! - `standby`: the `Follow` of a node, with its state for operators
 //! - `difference`, `memory_estimate`, `inspect`: comparison of keys, the memory for a copy, and an operator's checks
 //! - `leader`: the copy, the stream of revisions and the switch
 //! - `runner`, `orders`: the task that runs these, and an operator's orders
+//! - `hook`: the requests that the cluster refuses or delays in its role
 //!
 //! Both kinds of source are a `Source`: pages of keys, a feed of the records that backups
 //! have, and a fence. The source keeps nothing for its follower, and its history is the only queue.
@@ -19,14 +20,13 @@
 //! handled by beginning another attempt. Two things stay outside the state, and members ask each other for
 //! them: the key to the source's credentials, and whether a node has watched etcd stop behind its fence.
 //!
-//! Every read of keys passes `Follow::read`. On other clusters, that costs one test of a bit.
-//!
 //! This module does not use HTTP: the binary supplies the client for etcd.
 
 pub(crate) mod cluster;
 mod difference;
 mod fence_monitor;
 mod gauge;
+mod hook;
 mod inspect;
 mod leader;
 mod link;
@@ -34,6 +34,7 @@ pub(crate) mod members;
 mod memory_estimate;
 mod orders;
 mod permit;
+mod propose;
 mod runner;
 pub mod source;
 mod standby;
@@ -42,5 +43,4 @@ mod vault;
 pub(crate) use self::inspect::inspect;
 pub use self::link::Outside;
 pub(crate) use self::orders::order;
-pub(crate) use self::runner::start_if_due;
-pub(crate) use self::standby::{Follow, fenced, refusal};
+pub(crate) use self::standby::Follow;

@@ -3,12 +3,13 @@
 //! Modules, each of which uses only earlier ones:
 //! - `plant`, `memory`, `audit`: planted bugs, the division of a node's memory, and events for auditors
 //! - `types`: requests, answers and errors inside the process
-//! - `etcd_snapshot`: the state in snapshot files of etcd
 //! - `replica`, `measure`: proposals to the local replica, its readiness, and its state for operators
-//! - `backup`, `size`, `follow`: the leader's long work: backups, resizing, and following another cluster
 //! - `service`: the requests of clients. Its traits are the API for UDP
-//! - `server`: a node on a given runtime, disk and socket
 //! - `port`: the API for HTTP and gRPC
+//! - `etcd_snapshot`: the state in snapshot files of etcd
+//! - `backup`, `size`, `follow`: the leader's long work: backups, resizing, and following another cluster
+//! - `methods`: their entry points
+//! - `server`: a node on a given runtime, disk and socket
 //! - `offline`, `folder`: the data of a stopped node, and its folder before that is opened
 //! - `startup`: its way into a cluster and out of it, with advice for the operator
 //!
@@ -24,6 +25,7 @@ pub mod folder;
 pub mod follow;
 pub mod measure;
 pub mod memory;
+mod methods;
 pub mod offline;
 #[doc(hidden)]
 pub mod plant;
@@ -31,7 +33,7 @@ pub mod plant;
 pub mod port;
 mod replica;
 pub mod server;
-mod service;
+pub mod service;
 #[doc(hidden)]
 pub mod size;
 #[doc(hidden)]

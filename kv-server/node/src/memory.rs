@@ -52,31 +52,31 @@ fn to_usize(size: u64) -> usize {
 
 /// Shares of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Shares {
-    pub(crate) whole: u64,
-    pub(crate) buffers: Buffers,
+pub struct Shares {
+    pub whole: u64,
+    pub buffers: Buffers,
     /// Keys and leases.
-    pub(crate) keys: u64,
+    pub keys: u64,
     /// Earlier versions and deleted keys. They may also take what the keys leave.
-    pub(crate) history: u64,
-    pub(crate) sessions: u64,
+    pub history: u64,
+    pub sessions: u64,
     /// The HTTP port, connections and watches of the native protocol, and backups.
-    pub(crate) clients: u64,
+    pub clients: u64,
 }
 
 /// Limits of the buffers, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Buffers {
+pub struct Buffers {
     /// Writes held by the node.
-    pub(crate) writes: u64,
+    pub writes: u64,
     /// Large messages that are being received.
-    pub(crate) incoming: u64,
+    pub incoming: u64,
     /// Answers that are being sent to clients.
-    pub(crate) answers: u64,
+    pub answers: u64,
     /// Old versions of rows that change while a snapshot is written.
-    pub(crate) snapshot_undo: u64,
+    pub snapshot_undo: u64,
     /// Values that were read from the disk.
-    pub(crate) cache: u64,
+    pub cache: u64,
     /// Changes of two journal files, which take about twice their size.
     memtables: u64,
 }
@@ -133,7 +133,7 @@ impl Buffers {
 
 impl Shares {
     /// Returns the shares of a node that may use `memory` bytes.
-    pub(crate) fn of(memory: u64) -> Self {
+    pub fn of(memory: u64) -> Self {
         let whole = memory.max(MEMORY_MIN);
         let buffers = Buffers::of(whole);
         let unassigned = whole / 64;

@@ -10,7 +10,6 @@ mod handle;
 mod loading;
 mod members;
 mod repeat;
-mod snapshot;
 mod txn;
 mod users;
 mod watch;
@@ -22,20 +21,21 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::Either;
 use kv_client_protocol::api::{
-    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, BackupStatus, Caller, Changed, CommitReply,
-    Credentials, FollowStatus, Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply,
-    LeasesRequest, Login, MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError,
-    SpaceReply, SpaceRequest, Status, VersionsRequest, WriteOp, WriteReply,
+    AuthAnswer, AuthChange, AuthChanged, AuthQuestion, AuthToken, Caller, Changed, CommitReply, Credentials,
+    Health, HistoryReply, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, Login,
+    MemberChange, ReadReply, ReadRequest, Resolved, Roster, RosterChange, RosterError, SpaceReply,
+    SpaceRequest, Status, VersionsRequest, WriteOp, WriteReply,
 };
+use kv_client_requests::Token;
 use kv_client_requests::load::ClusterLoad;
-use kv_client_requests::{Client, Token};
 use kv_server_machine::alarms::Raised;
 use kv_server_machine::native_txn::Commit;
 use kv_server_machine::txn::Txn;
 use rpc_core::runtime::BoxFuture;
 
-pub use self::handle::{PortNode, Process};
+pub use self::handle::{Call, PortNode};
 use self::handle::{Started, Thread, starting};
+pub use self::members::ANSWER_TIME_MAX;
 pub use self::watch::Subscription;
 use crate::audit::Fault;
 use crate::replica::readiness;
@@ -46,9 +46,7 @@ use crate::service::users::auth::ChangeAuth;
 use crate::service::{Running, Service};
 use crate::types::history::{Compaction, KeysHash};
 use crate::types::txn::{Listing, Performed, Rest, TxnError};
-use crate::types::{
-    Answer, Credential, Error, Grant, MemberError, RequestContext, Snapshot, Soon, View, Written, now,
-};
+use crate::types::{Answer, Credential, Error, Grant, MemberError, RequestContext, Soon, View, Written, now};
 
 impl PortNode {
     /// Returns what the header of each answer says about the node.
@@ -69,7 +67,7 @@ impl PortNode {
         let node = self.clone();
         Box::pin(async move {
             let started = node.wait_for_start(&mut { STATUS_TIME_MAX }).await?;
-            let service = started.server.service();
+            let service = started.service();
             Ok(admin::brief_status(&service.cluster, service.runtime(), &started.running))
         })
     }
@@ -159,20 +157,7 @@ impl PortNode {
     /// Completes when the cluster has removed the node.
     pub fn removed(&self) -> BoxFuture<()> {
         let node = self.clone();
-        Box::pin(async move { node.start_awaited().await.server.service().cluster.removal.wait().await })
-    }
-
-    /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
-    pub fn metrics(&self) -> String {
-        match (&self.0.process, self.started()) {
-            (Some(process), Some(started)) => process.metrics(&started.server),
-            _ => String::new(),
-        }
-    }
-
-    /// Returns the size of the node's data on its disk in bytes, if that is known.
-    pub fn data_size(&self) -> Option<u64> {
-        self.0.process.as_ref()?.data_size()
+        Box::pin(async move { node.start_awaited().await.service().cluster.removal.wait().await })
     }
 
     /// Returns the status of the member at `address` (`host:port`), and the URL of its port if it has one.
@@ -183,19 +168,6 @@ impl PortNode {
     /// Returns the last minute of all members. Only for operators.
     pub fn cluster_load(&self, context: RequestContext) -> Answer<ClusterLoad> {
         self.ask_node(context, members::load)
-    }
-
-    /// Returns the state of the backups as the member at `address` knows it, or this node without an address; `None` if
-    /// it makes none.
-    pub fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
-        self.ask_node(RequestContext::port(), |call| members::backup_status(call, address))
-    }
-
-    /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
-    pub fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
-        self.ask_node(RequestContext::port(), move |call| async move {
-            Ok(call.service().wait_for_start().await.relations(asks_leader).await?)
-        })
     }
 
     /// Changes the membership or the leader.
@@ -262,11 +234,6 @@ impl PortNode {
             });
             done.await?.unwrap_or(Err(Error::Store(KvError::Draining)))
         })
-    }
-
-    /// Writes one state of the store to a snapshot file of etcd.
-    pub fn snapshot(&self, context: RequestContext) -> Answer<Snapshot> {
-        Box::pin(snapshot::write(self.clone(), context))
     }
 
     /// Reads a page of keys.
@@ -434,7 +401,7 @@ impl PortNode {
         let node = self.clone();
         Box::pin(async move {
             match node.wait_for_start(&mut { STATUS_TIME_MAX }).await {
-                Ok(started) => started.server.service().logins().user_removed(&login, token.as_deref()).await,
+                Ok(started) => started.service().logins().user_removed(&login, token.as_deref()).await,
                 Err(error) => error,
             }
         })
@@ -469,15 +436,6 @@ impl PortNode {
                 let user = context.login.caller.name().map(str::to_owned);
                 service.admission.audit_refused(address, user, request, reason).await;
             }
-        })
-    }
-
-    /// Returns an ordinary client with the rights of `context`, for libraries such as the flows; `None` if there is none.
-    pub fn client(&self, context: RequestContext) -> Option<Client> {
-        let client = self.0.process.as_ref()?.client().acting_as(context.login);
-        Some(match context.address {
-            Some(address) => client.acting_from(address),
-            None => client,
         })
     }
 }

@@ -3,72 +3,64 @@
 //!
 //! Modules, each of which uses only earlier ones:
 //! - `admit`: limits, rights and the turn of a request, for all methods
+//! - `hook`: the questions of requests to the layer above
 //! - `keys`, `leases`, `watches`, `users`, `cluster`: the work of the methods
 //! - `methods`: entry points, which admit a request and dispatch it
+//! - `config`, `background`: the settings, and the tasks that run beside the requests
 //!
 //! A draining or busy node refuses before any work. This module knows neither packets nor sockets.
 
-use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client_protocol::api::{self, Hint, KvError, Status};
+use kv_client_protocol::api;
+use kv_client_protocol::api::{Hint, KvError, Status};
 use kv_server_machine::KvMachine;
-use raft_node::Node;
+use raft_node::{Node, NodeConfig};
 use rpc_core::driver::fault::LinkFaults;
+use rpc_core::endpoint;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::SetOnce;
 
 use self::admit::AdmissionState;
+use self::admit::access::tell_changes;
 use self::admit::admission::Load;
-use self::admit::operation::Operation;
 use self::cluster::{ClusterState, admin};
+pub use self::config::ServiceConfig;
+use self::hook::ClusterHook;
 use self::keys::KeysState;
 use self::keys::limits::Space;
 use self::leases::LeasesState;
 use self::users::{Logins, UsersState};
 use self::watches::{Watches, WatchesState};
-use crate::backup::Backups;
-use crate::follow::Follow;
+use crate::measure::Measures;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
 
-pub(crate) mod admit;
+pub mod admit;
+mod background;
 pub(crate) mod cluster;
+mod config;
+pub mod hook;
 pub(crate) mod keys;
 mod leases;
 mod methods;
 pub(crate) mod users;
 pub(crate) mod watches;
 
-/// Settings of a service.
-#[derive(Clone, Debug)]
-pub(crate) struct ServiceConfig {
-    /// Configured id of the node, for logs.
-    pub(crate) node_id: u64,
-    /// Maximum number of requests that are served at the same time. Further ones are refused as busy before
-    /// any work.
-    pub(crate) requests_max: usize,
-    /// Maximum size in bytes of the answers that callers have not acknowledged.
-    pub(crate) answers_size_max: u64,
-    /// Maximum size in bytes of the writes that the node holds.
-    pub(crate) writes_size_max: usize,
-}
-
 /// Service of one node. Each module has a struct for its state, whose fields are private unless other modules need them.
-pub(crate) struct Service {
-    config: ServiceConfig,
+pub struct Service {
     pub(crate) runtime: Runtime,
     pub(crate) workers: Workers,
     /// Set when the node is running. Earlier requests wait for it.
     running: SetOnce<Running>,
     /// Set when the node starts to stop.
     pub(crate) draining: SetOnce<()>,
-    /// Not set if the node makes none.
-    pub(crate) backups: OnceLock<Arc<Backups>>,
+    /// Set once the node has stopped, and its audit log has the last removed keys.
+    removals_reported: Arc<SetOnce<()>>,
     pub(crate) admission: AdmissionState,
     pub(crate) memory: Arc<MemoryBudget>,
     pub(crate) keys: KeysState,
@@ -83,36 +75,42 @@ pub(crate) struct Service {
 pub(crate) struct Running {
     pub(crate) node: Node<KvMachine>,
     pub(crate) peer: Peer,
-    /// Serves the reads of keys while the cluster is a standby.
-    pub(crate) follow: Arc<Follow>,
+    /// Layer above the service.
+    pub hook: Arc<dyn ClusterHook>,
 }
 
 impl Service {
-    pub(crate) fn new(config: ServiceConfig, runtime: Runtime, faults: Option<LinkFaults>) -> Self {
-        let memory = Arc::default();
+    /// Creates the service of a Raft node with these settings, on a socket with those.
+    pub(crate) fn new(
+        config: &ServiceConfig,
+        node: &NodeConfig,
+        transport: &endpoint::Config,
+        runtime: Runtime,
+        faults: Option<LinkFaults>,
+    ) -> Self {
+        let memory = Arc::new(MemoryBudget::new(config.memory));
         Self {
-            workers: Workers::new(runtime.clone()),
+            workers: Workers::new(config.workers.as_ref().unwrap_or(&runtime).clone()),
             running: SetOnce::new(),
             draining: SetOnce::new(),
-            backups: OnceLock::new(),
-            admission: AdmissionState::new(&runtime, &config),
+            removals_reported: Arc::default(),
+            admission: AdmissionState::new(&runtime, config, node, transport),
             memory: Arc::clone(&memory),
             keys: KeysState::new(),
             leases: LeasesState::default(),
             watches: WatchesState::new(&memory),
-            users: UsersState::default(),
-            cluster: ClusterState::new(runtime.now(), faults),
-            config,
+            users: UsersState::new(config.token_ttl),
+            cluster: ClusterState::new(runtime.now(), config, faults),
             runtime,
         }
     }
 
-    /// Starts to serve requests.
-    pub(crate) fn start(&self, running: Running) {
+    /// Starts to serve requests. Until then, they wait.
+    pub(crate) fn start(self: &Arc<Self>, running: Running) {
         let node = running.node.clone();
         self.admission.queues.on_backlog(move |is_full| node.hold_clients(is_full));
-        // There is only one caller. A second call would have no effect.
-        let _ = self.running.set(running);
+        assert!(self.running.set(running.clone()).is_ok(), "a service starts once");
+        self.runtime.spawn("changed users", tell_changes(Arc::clone(self), running.node, running.peer));
     }
 
     /// Returns the node and its peer, once the service has started.
@@ -170,6 +168,18 @@ impl Service {
         admin::status(&self.cluster, &self.admission, &self.memory, &self.runtime, running)
     }
 
+    /// Returns what operators watch.
+    pub(crate) fn measure(&self, node: &Node<KvMachine>, peer: &Peer) -> Measures {
+        Measures::of(
+            node,
+            peer,
+            self.watches.awaited_count(),
+            self.admission.requests(),
+            self.admission.failed_writes(),
+            self.cluster.quota.size_max(),
+        )
+    }
+
     /// Refuses new requests from now on.
     pub(crate) fn drain(&self) {
         // This may be called twice.
@@ -206,25 +216,18 @@ const WAY_BACK_MAX: Duration = Duration::from_millis(75);
 
 /// Returns the time at which to answer, so that the answer arrives before the caller's deadline. Reads and proposals
 /// take that time as it is.
-fn answer_by(now: Instant, deadline: Instant) -> Instant {
+pub fn answer_by(now: Instant, deadline: Instant) -> Instant {
     deadline - ((deadline - now) / 4).min(WAY_BACK_MAX)
 }
 
 impl Running {
-    /// Holds clients back while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
-    fn check_majority(&self, operation: &Operation<'_>) -> Result<(), KvError> {
-        let is_held =
-            (operation.is_write() || operation.is_read()) && !matches!(operation, Operation::Renew(_));
-        if is_held && self.node.lacks_majority() { Err(KvError::NoQuorum) } else { Ok(()) }
-    }
-
     /// Returns the leader to ask instead of this node, or `None` on the leader.
-    fn other_leader(&self) -> Option<Hint> {
+    pub(crate) fn other_leader(&self) -> Option<Hint> {
         self.node.other_leader().map(refusal::hint)
     }
 
     /// Checks the cluster in a request. Revisions and ids of different clusters are unrelated.
-    fn check_cluster(&self, named: u128) -> Result<(), KvError> {
+    pub(crate) fn check_cluster(&self, named: u128) -> Result<(), KvError> {
         let cluster = self.cluster()?;
         if cluster == named { Ok(()) } else { Err(KvError::ForeignCluster { cluster }) }
     }
@@ -260,16 +263,6 @@ pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
         .merge(api::kv_auth_services(Arc::clone(service)))
         .merge(api::kv_node_services(Arc::clone(service)))
         .merge(api::kv_cluster_services(Arc::clone(service)))
-        .merge(api::kv_backup_services(Arc::clone(service)))
-        .merge(api::kv_standby_services(Arc::clone(service)))
-        .merge(crate::follow::cluster::followed_services(Arc::clone(service)))
-        .merge(crate::follow::members::standby_member_services(Arc::clone(service)))
-}
-
-impl fmt::Debug for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").field("config", &self.config).finish_non_exhaustive()
-    }
 }
 
 #[cfg(test)]

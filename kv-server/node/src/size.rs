@@ -7,13 +7,14 @@
 //! - A node without a vote applies to the leader (`applicant`). The leader adds it, lets it replace the member whose
 //!   data it has lost, or refuses with a reason.
 //! - The leader decides both kinds of request by the pure functions of `plan`, one request at a time
-//!   (`service::cluster::size`).
+//!   (`leader`).
 //!
 //! A new cluster forms as any other: when all numbers below the setting have answered that they are empty.
 //!
 //! This module knows neither keys nor the rights of clients.
 
 pub(crate) mod applicant;
+pub(crate) mod leader;
 mod pattern;
 pub(crate) mod plan;
 

@@ -38,7 +38,7 @@ use self::ending::Ending;
 pub use self::evidence::Evidence;
 pub use self::setup::{StartupConfig, Surroundings};
 use crate::folder::Occupant;
-use crate::server::{Options, Server, StartError};
+use crate::server::{Server, ServerConfig, StartError};
 
 /// End of a process that no signal has asked for.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl StartupConfig {
             listen_time: if listen.ip().is_loopback() {
                 Duration::ZERO
             } else {
-                LISTEN_TIME + self.options.startup.listen_time
+                LISTEN_TIME + self.server.startup.listen_time
             },
             home: standing.home.clone(),
             awaits_restore: standing.awaits_restore,
@@ -109,7 +109,7 @@ impl StartupConfig {
             is_forced: standing.is_forced,
             needs_majority: standing.has_taken_over,
             further: self.unlisted(),
-            ..self.options.startup.clone()
+            ..self.server.startup.clone()
         };
         let mut config = self.server.clone();
         config.node.joining |= standing.keys_in.is_some() || standing.is_rebuilding;
@@ -121,8 +121,8 @@ impl StartupConfig {
         // Each counts as a repair, so that the alert about the disk fires.
         let rebuilds = self.folder.state().map(|state| state.recent_rebuilds(runtime.wall_ms()));
         let repair_count = rebuilds.map_or(0, |times| times.len() as u64);
-        let options = Options { startup, repair_count, ..self.options.clone() };
-        let server = Server::start_on(runtime, disk, socket, config, names, options).await?;
+        let config = ServerConfig { startup, repair_count, ..config };
+        let server = Server::start_boxed(runtime, disk, socket, config, names).await?;
         self.mark_folder();
         Ok(server)
     }
@@ -173,7 +173,7 @@ impl StartupConfig {
 
     /// Checks by a linearizable read that the other members are a quorum without this node.
     async fn check_quorum_of_others(&self) -> Result<(), String> {
-        let others = self.others();
+        let others = self.server.others();
         if others.is_empty() {
             return Err("no other member is listed".to_owned());
         }

@@ -12,6 +12,4 @@ pub mod txn;
 pub mod watch;
 
 pub use self::error::{Error, MemberError, WriteError};
-pub use self::request::{
-    Answer, Credential, Grant, RENEWALS_MAX, RequestContext, Snapshot, Soon, View, Written, now,
-};
+pub use self::request::{Answer, Credential, Grant, RENEWALS_MAX, RequestContext, Soon, View, Written, now};

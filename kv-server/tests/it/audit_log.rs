@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::{pending, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -15,22 +16,29 @@ use crate::support::cluster::{ALL, CALL, Cluster, key, on_cluster, others, put};
 struct Log {
     events: Mutex<Vec<Event>>,
     records: Mutex<Vec<Record>>,
-    /// The first event is never written.
-    blocks: bool,
+    /// No further event is written.
+    blocks: AtomicBool,
 }
 
 impl Log {
-    fn of(cluster: &Cluster, node: u64) -> Arc<Self> {
-        let log = Arc::new(Self::default());
-        cluster.server(node).audit(log.clone());
-        log
+    /// Restarts all nodes, each with a log.
+    async fn of_each(cluster: &Cluster) -> BTreeMap<u64, Arc<Self>> {
+        let logs = ALL.map(|node| (node, Arc::new(Self::default())));
+        for (node, log) in &logs {
+            cluster.restart_with(*node, |config| config.service.audit = Some(log.clone())).await;
+        }
+        logs.into()
+    }
+
+    fn blocks(&self) -> bool {
+        self.blocks.load(Ordering::Relaxed)
     }
 }
 
 impl AuditLog for Log {
     fn write(&self, event: Event) -> BoxFuture<()> {
         self.events.lock().unwrap().push(event);
-        if self.blocks { Box::pin(pending()) } else { Box::pin(async {}) }
+        if self.blocks() { Box::pin(pending()) } else { Box::pin(async {}) }
     }
 
     fn write_record(&self, record: Record) -> BoxFuture<()> {
@@ -39,7 +47,7 @@ impl AuditLog for Log {
     }
 
     fn fault(&self) -> Option<Fault> {
-        (self.blocks && !self.events.lock().unwrap().is_empty())
+        (self.blocks() && !self.events.lock().unwrap().is_empty())
             .then_some(Fault::Blocked(Duration::from_secs(3)))
     }
 }
@@ -47,12 +55,13 @@ impl AuditLog for Log {
 #[test]
 fn a_write_whose_caller_has_gone_is_logged_with_its_revision() {
     on_cluster(1, 3, async |cluster: Cluster| {
+        let logs = Log::of_each(&cluster).await;
         let (_, session) = cluster.session_of_leader().await;
         for node in ALL {
             cluster.set_sync_time(node, Duration::from_millis(100));
         }
         for node in ALL {
-            let log = Log::of(&cluster, node);
+            let log = &logs[&node];
             let attempt = session.attempt(node, node, put("a", "1"));
             assert!(cluster.clock.timeout(Duration::from_millis(20), attempt).await.is_err());
             let event = cluster.eventually("the event", || ready(log.events.lock().unwrap().pop())).await;
@@ -64,7 +73,7 @@ fn a_write_whose_caller_has_gone_is_logged_with_its_revision() {
 #[test]
 fn every_removed_key_is_named_once_with_its_cause() {
     on_cluster(2, 3, async |cluster: Cluster| {
-        let log = Log::of(&cluster, 1);
+        let log = Log::of_each(&cluster).await.remove(&1).unwrap();
         cluster.leader(&ALL).await;
         let client = cluster.library();
         let commit = async |then, grant_ms| {
@@ -103,8 +112,9 @@ fn every_removed_key_is_named_once_with_its_cause() {
 #[test]
 fn snapshots_and_changes_of_the_members_are_logged_unless_they_are_refused() {
     on_cluster(3, 3, async |cluster: Cluster| {
+        let logs = Log::of_each(&cluster).await;
         let leader = cluster.leader(&ALL).await;
-        let log = Log::of(&cluster, leader);
+        let log = &logs[&leader];
         let node = cluster.admin_at(leader);
         node.snapshot().timeout(CALL).await.unwrap();
         node.member_change(MemberChange::Remove { id: 9 }).timeout(CALL).await.unwrap_err();
@@ -123,12 +133,16 @@ fn snapshots_and_changes_of_the_members_are_logged_unless_they_are_refused() {
 #[test]
 fn a_leader_with_a_blocked_log_is_unhealthy_and_clients_write_through_another_node() {
     on_cluster(4, 3, async |cluster: Cluster| {
+        let logs = Log::of_each(&cluster).await;
         let leader = cluster.leader(&ALL).await;
         let client = cluster.library();
         client.put("a", "0").await.committed().unwrap();
-        let log = Arc::new(Log { blocks: true, ..Log::default() });
-        cluster.server(leader).audit(log.clone());
-        let others: Vec<_> = others(leader).into_iter().map(|node| Log::of(&cluster, node)).collect();
+        for log in logs.values() {
+            log.events.lock().unwrap().clear();
+        }
+        let log = &logs[&leader];
+        log.blocks.store(true, Ordering::Relaxed);
+        let others: Vec<_> = others(leader).into_iter().map(|node| &logs[&node]).collect();
 
         for value in ["1", "2", "3"] {
             client.put("a", value).await.committed().unwrap();
@@ -162,13 +176,10 @@ fn a_stopping_node_names_its_last_removed_keys_or_a_gap() {
 
     for (seconds, has_gap) in [(1, false), (60, true)] {
         on_cluster(5, 1, async move |cluster: Cluster| {
-            cluster.leader(&[1]).await;
             let log = Arc::new(Log::default());
-            cluster.server(1).audit(Arc::new(Slow(
-                log.clone(),
-                cluster.runtime(1),
-                Duration::from_secs(seconds),
-            )));
+            let slow = Slow(log.clone(), cluster.clock.clone(), Duration::from_secs(seconds));
+            cluster.restart_with(1, |config| config.service.audit = Some(Arc::new(slow))).await;
+            cluster.leader(&[1]).await;
             let client = cluster.library();
             client.put("a", "").await.committed().unwrap();
             client.delete("a").await.committed().unwrap();

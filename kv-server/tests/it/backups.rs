@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_backup::{ArtifactWriter, Heading, Keep, Kind, Memory, Position, Until, prove};
+use kv_backup::{ArtifactWriter, Heading, Kind, Memory, Position, Until, prove};
 use kv_client::api::{KvBackupClient, PastReply, PastRequest, Point};
 use kv_server::backup::Schedule;
 use kv_server_machine::record::Record;
 use kv_server_node::types::RequestContext;
 use raft_node::machine::HistoryLimits;
 
-use crate::support::backups::{CRAWL, Mood, Moody, Site, keys, set, state};
+use crate::support::backups::{CRAWL, Mood, Moody, Site, set, start_backing_up, state};
 use crate::support::cluster::{ALL, CALL, Cluster, address, key, on_cluster, on_idle_cluster, others};
 
 #[test]
@@ -30,8 +30,7 @@ fn the_next_leader_does_not_build_on_an_upload_that_was_never_verified() {
             *object = object.slice(1..);
         }
         cluster.leader(&others(leader)).await;
-        cluster.start(leader).await;
-        site.back_up(leader);
+        site.start(leader).await;
         set(&client, "b", "v").await;
         site.backed_up().await;
         let (revision, _) = state(&client).await;
@@ -77,10 +76,10 @@ fn a_target_that_was_emptied_gets_a_full_snapshot_within_seconds() {
 #[test]
 fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
     on_idle_cluster(13, 3, async |cluster: Cluster| {
-        for node in ALL {
-            cluster.server(node).limit_history(HistoryLimits { size_max: 1 << 20, age_ms_max: 3_000 });
-        }
         let site = Site::new(cluster.clone(), Schedule::default()).await;
+        for node in ALL {
+            cluster.server(node).node().limit_history(HistoryLimits { size_max: 1 << 20, age_ms_max: 3_000 });
+        }
         let (client, clock) = (site.client(), &cluster.clock);
         let node = KvBackupClient::new(cluster.client.remote(address(2)));
         let ask = async |point| loop {
@@ -148,10 +147,8 @@ fn a_follower_with_a_target_of_its_own_says_so() {
         let site = Site::new(cluster.clone(), Schedule::default()).await;
         let followers = others(cluster.leader(&ALL).await);
         cluster.crash(followers[0]);
-        cluster.start(followers[0]).await;
-        let local = Arc::new(Memory::default());
-        let backups = cluster.server(followers[0]).back_up(local, keys(), site.schedule, Keep::default());
-        cluster.runtime(followers[0]).spawn("backups", backups.clone().run());
+        start_backing_up(&cluster, followers[0], Arc::new(Memory::default()), site.schedule).await;
+        let backups = cluster.server(followers[0]).backups().unwrap().clone();
         set(&site.client(), "k", "v").await;
         assert!(
             cluster.eventually("a warning", async || backups.status().error).await.contains("not shared")
@@ -163,15 +160,14 @@ fn a_follower_with_a_target_of_its_own_says_so() {
 #[test]
 fn a_slow_target_is_not_taken_for_one_that_is_not_shared() {
     on_idle_cluster(22, 3, async |cluster: Cluster| {
-        let follower = others(cluster.leader(&ALL).await)[0];
         set(&cluster.library(), "k", "before the backups").await;
         let mood = Mutex::new(Mood::Crawling);
         let target = Arc::new(Moody { clock: cluster.clock.clone(), memory: Memory::default(), mood });
         for node in ALL {
-            let backups =
-                cluster.server(node).back_up(target.clone(), keys(), Schedule::default(), Keep::default());
-            cluster.runtime(node).spawn("backups", backups.run());
+            cluster.crash(node);
+            start_backing_up(&cluster, node, target.clone(), Schedule::default()).await;
         }
+        let follower = others(cluster.leader(&ALL).await)[0];
         let status = || cluster.server(follower).backups().unwrap().status();
 
         cluster.clock.sleep(CRAWL).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv_backup::{Archive, Catalogue, Keep, Keys, Memory, Series, Until, prove};
+use kv_backup::{Archive, Catalogue, Memory, Series, Until, prove};
 use kv_client::api::{
     At, FollowOrder, FollowPhase, KeyRange, KvBackupClient, KvError, KvStandbyClient, Operation, PastReply,
     PastRequest, Point, SourceConfig, SourceKind, Standby,
@@ -17,8 +17,9 @@ use kv_server_node::types::RequestContext;
 use raft_node::offline::REVISION_STEP;
 use raft_node::status::Role;
 use rpc_core::runtime::BoxFuture;
-use rpc_core::security::{KeySet, Security, SharedKey};
+use rpc_core::security::Security;
 
+use crate::support::backups::{keys, start_backing_up};
 use crate::support::cluster::{ALL, DEADLINE, address, key};
 use crate::support::follow::{STANDBY, Site, on_two_sites, read_at};
 
@@ -193,7 +194,7 @@ fn a_cluster_follows_neither_itself_nor_over_its_own_keys() {
         source.put("b", "").await;
         let audited = Arc::new(Audited::default());
         for node in STANDBY {
-            standby.cluster.server(node).audit(audited.clone());
+            standby.cluster.restart_with(node, |config| config.service.audit = Some(audited.clone())).await;
         }
         assert!(standby.start(&source, false).await.unwrap_err().contains("--replace"));
         assert_eq!(standby.state().await.1.len(), 1);
@@ -213,18 +214,13 @@ fn a_cluster_follows_neither_itself_nor_over_its_own_keys() {
 fn the_backups_of_a_follower_get_past_a_new_copy_and_a_forced_switch() {
     on_two_sites(async |source, standby| {
         let target = Arc::new(Memory::default());
-        let keys = || Keys::new(&KeySet::one(SharedKey::new([9; 32])));
         for node in STANDBY {
-            let backups = standby.cluster.server(node).back_up(
-                target.clone(),
-                keys(),
-                Schedule::default(),
-                Keep::default(),
-            );
-            standby.cluster.runtime(node).spawn("backups", backups.run());
+            standby.cluster.crash(node);
+            start_backing_up(&standby.cluster, node, target.clone(), Schedule::default()).await;
         }
         let archive = Archive::new(standby.cluster.clock.clone(), target.clone(), keys());
-        let series = Series { cluster: standby.cluster.server(4).node().cluster().unwrap(), rollbacks: 0 };
+        let leader = standby.cluster.server(standby.cluster.leader(&STANDBY).await);
+        let series = Series { cluster: leader.node().cluster().unwrap(), rollbacks: 0 };
         let backed_up = async |revision: u64| {
             let proven = async || {
                 let proof = prove(&archive, Catalogue::load(&archive, series).await.ok()?, Until::Latest)
@@ -324,14 +320,8 @@ fn the_backups_of_a_history_that_was_given_up_are_not_looked_into() {
     on_two_sites(async |source, standby| {
         let target = Arc::new(Memory::default());
         for node in standby.nodes {
-            let keys = Keys::new(&KeySet::one(SharedKey::new([9; 32])));
-            let backups = standby.cluster.server(node).back_up(
-                target.clone(),
-                keys,
-                Schedule::default(),
-                Keep::default(),
-            );
-            standby.cluster.runtime(node).spawn("backups", backups.run());
+            standby.cluster.crash(node);
+            start_backing_up(&standby.cluster, node, target.clone(), Schedule::default()).await;
         }
         let own = standby.put("k", "given up").await;
         standby.cluster.clock.sleep(Duration::from_secs(5)).await;

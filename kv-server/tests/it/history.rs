@@ -54,7 +54,10 @@ fn the_history_has_the_budget_that_every_member_can_afford_unless_its_size_is_se
         cluster.set_free(follower, reserve / 2);
         budget(&cluster, "none for a full disk", |it| it.is_some_and(|it| it.size_max == 0)).await;
 
-        cluster.server(leader).limit_history(HistoryLimits { size_max: 1 << 20, ..HistoryLimits::DEFAULT });
+        cluster
+            .server(leader)
+            .node()
+            .limit_history(HistoryLimits { size_max: 1 << 20, ..HistoryLimits::DEFAULT });
         budget(&cluster, "a set size is the limit", |it| it.is_none()).await;
         cluster.clock.sleep(Duration::from_secs(2)).await;
         cluster.crash(leader);
@@ -80,7 +83,7 @@ fn one_member_holds_the_format_level_whether_it_leads_runs_or_neither() {
             cluster.crash(node);
             cluster.wipe(node);
         }
-        cluster.start_holding(3, Some(10)).await;
+        cluster.start_with(3, |config| config.level_max = Some(10)).await;
         cluster.start(1).await;
         cluster.start(2).await;
         let before = put(&cluster, "k", "1").await;
@@ -104,12 +107,12 @@ fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
     on_cluster(7, 3, async |cluster: Cluster| {
         put(&cluster, "k", "1").await;
         cluster.crash(3);
-        cluster.start_holding(3, Some(10)).await;
+        cluster.start_with(3, |config| config.level_max = Some(10)).await;
         assert_eq!(cluster.get(3, "k").await, Some(key("1")));
 
         cluster.crash(3);
         cluster.wipe(3);
-        cluster.start_holding(3, Some(10)).await;
+        cluster.start_with(3, |config| config.level_max = Some(10)).await;
         change(&cluster, MemberChange::Replace { old: 3, address: None }).await;
         assert_eq!((cluster.get(3, "k").await, levels(&cluster)), (Some(key("1")), [11; 3]));
     });

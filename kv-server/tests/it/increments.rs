@@ -251,7 +251,7 @@ fn the_largest_transaction_takes_large_sums_and_applies_once() {
 
         // Without the history, the write is still committed, and no later value is taken for its sum.
         for node in ALL {
-            cluster.server(node).limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
+            cluster.server(node).node().limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
         }
         cluster.clock.sleep(Duration::from_secs(30)).await;
         let late = KvClient::new(peer.remote(address(1))).increment_with(request).await.unwrap();

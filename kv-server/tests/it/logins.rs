@@ -7,7 +7,7 @@ use kv_client::api::{
     Access, At, AuthChange, AuthError, Caller, Consistency, Credentials, KeyRange, Login, ReadRequest,
     RenewRequest, Transaction, Wanted,
 };
-use kv_server::port::PortNode;
+use kv_server::server::LocalServer;
 use kv_server_node::types::{Credential, Error, RequestContext};
 use rpc_core::driver::fault::LinkPolicy;
 
@@ -41,7 +41,7 @@ async fn behind<T>(cluster: &Cluster, leader: u64, follower: u64, change: impl F
 }
 
 /// Returns the user to whom a token was given.
-async fn user_of(node: &PortNode, token: &str) -> Result<String, Error> {
+async fn user_of(node: &LocalServer, token: &str) -> Result<String, Error> {
     let login = node.identify(Credential::Token(token)).await?;
     Ok(login.caller.name().unwrap_or_default().to_owned())
 }

@@ -155,7 +155,7 @@ fn a_start_does_without_several_old_versions_and_a_snapshot_drops_them() {
         server.node().backup(cluster.runtime(1).now() + DEADLINE).await.unwrap();
         assert_eq!(lost_count(&cluster, 1), 0);
         cluster.crash(1);
-        cluster.start_changed(1, None, |config| config.node.host.verify = true).await;
+        cluster.start_with(1, |config| config.node.host.verify = true).await;
         assert_eq!(cluster.get(1, "a").await.unwrap(), "new");
     });
 }

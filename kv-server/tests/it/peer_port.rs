@@ -6,8 +6,10 @@ pub(crate) mod sample;
 use std::collections::BTreeMap;
 
 use kv_client::api::{
-    self, Access, AuthChange, Credentials, FollowOrder, KvStandbyClient, ROOT, SourceConfig, SourceKind,
+    self, Access, AuthChange, Credentials, FollowOrder, KvSizeClient, KvStandbyClient, ROOT, SourceConfig,
+    SourceKind,
 };
+use kv_server::server::{MembersOnly, ServerConfig};
 use kv_server_node::follow::source::{Pair, SourceError};
 use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
@@ -44,7 +46,17 @@ async fn protect(cluster: &Cluster) {
     add(&client, "admin", "", Access::Read).await;
     enable(&client).await;
     change(&client, AuthChange::GrantRole { user: "admin".to_owned(), role: ROOT.to_owned() }).await;
-    cluster.server(1).serve_members_only();
+    close_port(cluster, false).await;
+}
+
+/// Restarts node 1 with a UDP port for members only.
+async fn close_port(cluster: &Cluster, is_http_guarded: bool) {
+    let configure = |config: &mut ServerConfig| {
+        config.service.members_only = MembersOnly::Always;
+        config.service.is_http_guarded = is_http_guarded;
+    };
+    cluster.restart_with(1, configure).await;
+    cluster.leader(&[1]).await;
 }
 
 /// Gives an order to a node, with a name and a password if there are any. Returns the text of a refusal.
@@ -89,7 +101,8 @@ fn each_method_refuses_a_stranger_unless_it_is_listed_as_open() {
             KvClient: renew leases lease_keys;
             KvAuthClient: auth auth_change authenticate;
             KvNodeClient: connections faults member_faults;
-            KvClusterClient: member_change roster_change resize take_place sessions end_sessions snapshot_part;
+            KvClusterClient: member_change roster_change sessions end_sessions snapshot_part;
+            KvSizeClient: resize take_place;
             KvBackupClient: past_keys;
             KvStandbyClient: follow_order follow_inspect;
         }
@@ -144,10 +157,10 @@ fn without_users_follow_is_as_open_as_the_http_port() {
     on_cluster(3, 1, async |cluster: Cluster| {
         cluster.leader(&[1]).await;
         cluster.other_site(&[4]).await.leader(&[4]).await;
-        cluster.server(1).serve_members_only();
+        close_port(&cluster, false).await;
         order(&cluster, 1, FollowOrder::Unfence, None).await.unwrap();
 
-        cluster.server(1).tell_port_guarded();
+        close_port(&cluster, true).await;
         for login in [None, Some((ROOT, "any"))] {
             let ordered = order(&cluster, 1, FollowOrder::Unfence, login).await.unwrap_err();
             let followed = order(&cluster, 4, start(login), None).await.unwrap_err();

@@ -10,7 +10,7 @@ use kv_client::api::{
     KeyRange, KvClusterClient, KvError, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
     SEQUENCE_WINDOW, Terms, Transaction, Wanted, WriteReply,
 };
-use kv_server::port::PortNode;
+use kv_server::server::LocalServer;
 use kv_server_machine::native_txn::Commit;
 use kv_server_node::types::{Credential, Error, MemberError, RequestContext, WriteError};
 use rpc_core::driver::fault::LinkPolicy;
@@ -163,7 +163,7 @@ fn reads_pass_the_admission() {
     simulate(
         9,
         3,
-        |config| config.requests_max = 0,
+        |config| config.service.requests_max = 0,
         async |cluster: Cluster| {
             let port = cluster.port(cluster.leader(&ALL).await);
             let refused = port.read(anyone(), read("k", Consistency::Stale)).await;
@@ -232,7 +232,7 @@ fn a_node_that_is_cut_off_before_it_applies_its_write_refuses_stale_reads_and_is
 #[test]
 fn requests_wait_for_a_node_that_is_starting() {
     on_cluster(11, 3, async |cluster: Cluster| {
-        let port = PortNode::new(cluster.clock.clone(), None);
+        let port = LocalServer::new(cluster.clock.clone(), None);
         assert!(port.health().await.unwrap().healthy);
         let early = port.write(anyone(), put("k", "v")).await;
         assert!(

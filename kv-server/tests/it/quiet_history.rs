@@ -11,7 +11,10 @@ use crate::support::state::{commit, put, ready};
 /// Waits until `revision` is too old for the history of every node.
 async fn age(cluster: &Cluster, revision: u64) {
     for node in ALL {
-        cluster.server(node).limit_history(HistoryLimits { age_ms_max: 2_000, ..HistoryLimits::DEFAULT });
+        cluster
+            .server(node)
+            .node()
+            .limit_history(HistoryLimits { age_ms_max: 2_000, ..HistoryLimits::DEFAULT });
     }
     let is_gone = |node: &u64| cluster.server(*node).node().look(|rows, _| rows.span().oldest) == revision;
     cluster.eventually("an empty history", async || ALL.iter().all(is_gone).then_some(())).await;

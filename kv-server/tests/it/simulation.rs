@@ -342,7 +342,7 @@ fn a_busy_node_says_so_before_any_work() {
     simulate(
         23,
         1,
-        |config| config.requests_max = 0,
+        |config| config.service.requests_max = 0,
         async |cluster: Cluster| {
             let refused = cluster.at(1).get(get("k", Consistency::Stale)).timeout(CALL).await;
             assert!(matches!(refused, Err(CallError::Method(KvError::Busy { .. }))), "{refused:?}");

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use kv_client::Client;
 use kv_client::api::{WriteOp, WriteReply};
-use kv_server::port::{PortNode, Process};
-use kv_server::server::Server;
+use kv_server::server::{LocalServer, Process, Server};
 use kv_server_node::types::RequestContext;
 use rpc_core::sim::Capacity;
 use tempfile::TempDir;
@@ -25,7 +24,7 @@ impl Process for WithDirectory {
         None
     }
 
-    fn folder(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         self.0.path().to_owned()
     }
 
@@ -55,7 +54,7 @@ fn a_member_that_catches_up_gives_no_outdated_snapshot() {
         cluster.world.set_capacity(leader, lagging, slow);
         cluster.world.heal_links();
         let process = WithDirectory(tempfile::tempdir().unwrap());
-        let port = PortNode::new(cluster.clock.clone(), Some(Box::new(process)));
+        let port = LocalServer::new(cluster.clock.clone(), Some(Box::new(process)));
         port.start(&cluster.server(lagging));
         let snapshot = port.snapshot(RequestContext::port()).await.unwrap();
         assert_eq!(snapshot.revision, revision);

@@ -62,7 +62,7 @@ fn a_leader_sets_the_limits_of_the_history_for_all_nodes() {
     on_cluster(38, 3, async |cluster: Cluster| {
         let client = ready(&cluster).await;
         let limits = HistoryLimits { size_max: 5_000, age_ms_max: 60_000 };
-        ALL.into_iter().for_each(|node| cluster.server(node).limit_history(limits));
+        ALL.into_iter().for_each(|node| cluster.server(node).node().limit_history(limits));
         let are_set =
             async || ALL.iter().all(|it| cluster.server(*it).node().history_limits() == limits).then_some(());
         cluster.eventually("the limits are set", are_set).await;

@@ -241,7 +241,7 @@ fn a_watch_ends_when_its_rights_are_taken_away() {
 #[test]
 fn only_a_stream_that_is_not_read_falls_out_of_the_history() {
     on_cluster(5, 1, async |cluster: Cluster| {
-        cluster.server(1).limit_history(HistoryLimits { size_max: 10_000, ..HistoryLimits::DEFAULT });
+        cluster.server(1).node().limit_history(HistoryLimits { size_max: 10_000, ..HistoryLimits::DEFAULT });
         let client = cluster.library();
         let mut streams = Vec::new();
         for name in ["big/", "big/", "quiet"] {

@@ -122,8 +122,8 @@ fn a_user_with_a_key_is_limited_before_and_after_authentication() {
 #[test]
 fn deleting_a_user_does_not_give_its_certificate_all_rights() {
     simulate(65, 1, with_key, async |cluster: Cluster| {
+        cluster.restart_with(1, |config| config.service.is_http_guarded = true).await;
         cluster.leader(&[1]).await;
-        cluster.server(1).tell_port_guarded();
         let root = cluster.library();
         add_with_key(&root, "alice", "a", 1).await;
         let delete = || AuthChange::DeleteUser("alice".to_owned());

@@ -72,8 +72,7 @@ fn any_revision_is_restored_after_crashes_partitions_and_a_failing_target() {
                 }
                 cluster.world.heal_links();
                 if crashes {
-                    cluster.start(leader).await;
-                    site.back_up(leader);
+                    site.start(leader).await;
                 }
             }
             site.backed_up().await;
@@ -139,8 +138,7 @@ fn objects_that_cannot_be_read_stop_no_backups_and_are_not_removed() {
         let old: Vec<String> = site.target.memory.objects().keys().cloned().collect();
         site.target.memory.unreadable().extend(old);
         cluster.leader(&others(leader)).await;
-        cluster.start(leader).await;
-        site.back_up(leader);
+        site.start(leader).await;
         set(&client, "b", "v").await;
         cluster.clock.sleep(Duration::from_secs(120)).await;
         site.backed_up().await;
@@ -160,8 +158,7 @@ fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passe
         }
         let images = cluster.copy();
         for node in ALL {
-            cluster.start(node).await;
-            site.back_up(node);
+            site.start(node).await;
         }
         set(&site.client(), "lost", "v").await;
         site.backed_up().await;
@@ -172,8 +169,7 @@ fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passe
         let site = Site { cluster: images, ..site };
         site.target.set(Mood::Dead);
         for node in ALL {
-            site.cluster.start(node).await;
-            site.back_up(node);
+            site.start(node).await;
         }
         let client = site.client();
         for number in 0..40 {
@@ -193,10 +189,10 @@ fn disks_that_were_rolled_back_do_not_continue_the_chain_even_if_they_have_passe
 #[test]
 fn a_dead_target_delays_no_write_and_a_gap_is_followed_by_a_full_snapshot() {
     on_idle_cluster(11, 3, async |cluster: Cluster| {
-        for node in ALL {
-            cluster.server(node).limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
-        }
         let site = Site::new(cluster.clone(), Schedule::default()).await;
+        for node in ALL {
+            cluster.server(node).node().limit_history(HistoryLimits { size_max: 1_000, age_ms_max: 1_000 });
+        }
         site.target.set(Mood::Dead);
         assert!(cluster.longest_outage(Duration::from_secs(5)).await < Duration::from_millis(200));
         // The next leader has no pin, and its history is too short.
@@ -266,8 +262,7 @@ async fn after_loss_of_all_volumes(cluster: Cluster) -> Site {
         site.cluster.wipe(node);
     }
     for node in ALL {
-        site.cluster.start(node).await;
-        site.back_up(node);
+        site.start(node).await;
     }
     site.backed_up().await;
     site
@@ -310,8 +305,7 @@ fn a_restart_of_all_nodes_leaves_no_gap_although_leases_have_changed() {
             }
             site.target.set(Mood::Slow);
             for node in ALL {
-                cluster.start(node).await;
-                site.back_up(node);
+                site.start(node).await;
             }
             site.backed_up().await;
         }

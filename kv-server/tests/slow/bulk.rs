@@ -124,7 +124,7 @@ fn a_large_delete_has_one_revision_for_readers_watches_restarts_and_snapshots() 
         }
 
         let limits = HistoryLimits { size_max: 0, age_ms_max: 60_000 };
-        ALL.into_iter().for_each(|node| cluster.server(node).limit_history(limits));
+        ALL.into_iter().for_each(|node| cluster.server(node).node().limit_history(limits));
         let is_forgotten = async || (cluster.server(1).node().index_size() < 1_000).then_some(());
         cluster.eventually("the delete leaves the history", is_forgotten).await;
         wait_for_equal_states(&cluster).await;

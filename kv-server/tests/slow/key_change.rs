@@ -45,7 +45,7 @@ impl File {
 }
 
 async fn start(cluster: &Cluster, node: u64, file: &File) {
-    cluster.start_changed(node, None, |config| config.security = file.0.security()).await;
+    cluster.start_with(node, |config| config.security = file.0.security()).await;
 }
 
 /// Writes, reads and watches a key, and holds a lease, until `is_over`. No request may fail or take long.

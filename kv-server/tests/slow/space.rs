@@ -6,9 +6,10 @@ use futures_util::future::join_all;
 use kv_client::api::{Access, Attach, Caller, KeyRange, Operation, SpaceRequest, SpaceUse, Transaction};
 use kv_client::survey::Survey;
 use kv_client::{Client, Lock};
+use kv_server::server::ServerConfig;
 use kv_server_node::types::RequestContext;
 
-use crate::support::cluster::{ALL, Cluster, key, on_cluster, others, put};
+use crate::support::cluster::{ALL, Cluster, key, on_cluster, others, put, simulate};
 use crate::support::space::{assert_refused, count, expect_use, set_quota};
 use crate::support::users;
 
@@ -138,16 +139,17 @@ fn a_full_index_takes_overwrites_and_locks_but_no_other_keys() {
 
 #[test]
 fn a_burst_fills_each_kind_of_limit_and_no_more() {
+    type Configure = fn(&mut ServerConfig);
     type SetLimit = fn(&Cluster, u64);
     // Each key has 100 bytes with its value.
-    let limits: [(SetLimit, _); 4] = [
-        (|cluster, _| set_quota(cluster, "a/", Some(40), None), 40..=40),
-        (|cluster, _| set_quota(cluster, "a/", None, Some(4_000)), 40..=40),
-        (|cluster, node| cluster.server(node).set_quota(4_000), 35..=40),
-        (|cluster, node| cluster.server(node).limit_index(8_000), 25..=50),
+    let limits: [(Configure, SetLimit, _); 4] = [
+        (|_| {}, |cluster, _| set_quota(cluster, "a/", Some(40), None), 40..=40),
+        (|_| {}, |cluster, _| set_quota(cluster, "a/", None, Some(4_000)), 40..=40),
+        (|config| config.service.quota = Some(4_000), |_, _| {}, 35..=40),
+        (|_| {}, |cluster, node| cluster.server(node).limit_index(8_000), 25..=50),
     ];
-    for (set_limit, expected) in limits {
-        on_cluster(7, 3, async move |cluster: Cluster| {
+    for (configure, set_limit, expected) in limits {
+        simulate(7, 3, configure, async move |cluster: Cluster| {
             let follower = others(cluster.leader(&ALL).await)[0];
             let client = cluster.library();
             client.increment("z", 1).await.unwrap();

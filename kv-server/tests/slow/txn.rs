@@ -56,7 +56,7 @@ fn a_long_answer_keeps_its_revision_after_the_history_has_dropped_it() {
         let performed = port.node.txn(port.context.clone(), txn).await.unwrap();
         port.fill(100, "new").await;
         for node in ALL {
-            cluster.server(node).limit_history(HistoryLimits { size_max: 0, age_ms_max: 60_000 });
+            cluster.server(node).node().limit_history(HistoryLimits { size_max: 0, age_ms_max: 60_000 });
         }
         let before = Op::Range(Range { revision: Some(performed.revision - 1), ..range("a") });
         let refusal =

@@ -14,6 +14,7 @@ use kv_client::Client;
 use kv_client::api::{BackupStatus, Item, KeyRange, Operation, Transaction, Wanted};
 use kv_server::backup::Schedule;
 use kv_server::offline;
+use kv_server::server::BackupOptions;
 use raft_node::offline::Founder;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, Security, SharedKey};
@@ -126,24 +127,38 @@ pub(crate) fn keys() -> Keys {
     Keys::new(&KeySet::one(SharedKey::new([9; 32])))
 }
 
+/// Starts a crashed node, and runs its backups.
+pub(crate) async fn start_backing_up(
+    cluster: &Cluster,
+    node: u64,
+    target: Arc<dyn Target>,
+    schedule: Schedule,
+) {
+    let backups = BackupOptions { target, keys: keys(), schedule, keep: Keep::default() };
+    cluster.start_with(node, |config| config.backups = Some(backups)).await;
+    cluster.runtime(node).spawn("backups", Arc::clone(cluster.server(node).backups().unwrap()).run());
+}
+
 impl Site {
+    /// Restarts the nodes with backups.
     pub(crate) async fn new(cluster: Cluster, schedule: Schedule) -> Self {
-        let leader = cluster.leader(&ALL).await;
-        let series = Series { cluster: cluster.server(leader).node().cluster().unwrap(), rollbacks: 0 };
         let moody =
             Moody { clock: cluster.clock.clone(), memory: Memory::default(), mood: Mutex::new(Mood::Slow) };
-        let site = Self { cluster, target: Arc::new(moody), schedule, series, next_port: 9_001.into() };
+        let target = Arc::new(moody);
         for node in ALL {
-            site.back_up(node);
+            cluster.crash(node);
+            start_backing_up(&cluster, node, target.clone(), schedule).await;
         }
+        let leader = cluster.leader(&ALL).await;
+        let series = Series { cluster: cluster.server(leader).node().cluster().unwrap(), rollbacks: 0 };
+        let site = Self { cluster, target, schedule, series, next_port: 9_001.into() };
         site.backed_up().await;
         site
     }
 
-    pub(crate) fn back_up(&self, node: u64) {
-        let backups =
-            self.cluster.server(node).back_up(self.target.clone(), keys(), self.schedule, Keep::default());
-        self.cluster.runtime(node).spawn("backups", backups.run());
+    /// Starts a crashed node with the backups of the site.
+    pub(crate) async fn start(&self, node: u64) {
+        start_backing_up(&self.cluster, node, self.target.clone(), self.schedule).await;
     }
 
     pub(crate) fn client(&self) -> Client {

@@ -12,8 +12,7 @@ use kv_client::api::{
     ResolveRequest, Resolved, Status, WriteAnswer, WriteOp, WriteReply, WriteRequest,
 };
 use kv_client::{Client, Outcome};
-use kv_server::port::PortNode;
-use kv_server::server::{Server, ServerConfig};
+use kv_server::server::{LocalServer, Server, ServerConfig};
 use raft_node::NodeConfig;
 use raft_node::config::Timers;
 use raft_node::disk::Disk;
@@ -162,21 +161,17 @@ impl Cluster {
 
     /// Starts a node. A restarted node keeps its disk.
     pub(crate) async fn start(&self, node: u64) {
-        self.start_holding(node, None).await;
+        self.start_with(node, |_| {}).await;
     }
 
-    /// As [`Cluster::start`], with the format level at which the node holds the cluster.
-    pub(crate) async fn start_holding(&self, node: u64, level_max: Option<u8>) {
-        self.start_changed(node, level_max, |_| {}).await;
+    /// Crashes a node, and starts it with further settings.
+    pub(crate) async fn restart_with(&self, node: u64, change: impl FnOnce(&mut ServerConfig)) {
+        self.crash(node);
+        self.start_with(node, change).await;
     }
 
-    /// As [`Cluster::start_holding`], with further settings of this node.
-    pub(crate) async fn start_changed(
-        &self,
-        node: u64,
-        level_max: Option<u8>,
-        change: impl FnOnce(&mut ServerConfig),
-    ) {
+    /// As [`Cluster::start`], with further settings of this node.
+    pub(crate) async fn start_with(&self, node: u64, change: impl FnOnce(&mut ServerConfig)) {
         let runtime = self.world.start(node);
         let socket = self.world.bind(node, address(node));
         let disk = self.disks[&node].open(&runtime);
@@ -185,8 +180,7 @@ impl Cluster {
         config.node.host.unsaved_size_max = UNSAVED_SIZE_MAX;
         (self.configure)(&mut config);
         change(&mut config);
-        let starting =
-            Server::start_holding(runtime.clone(), disk, socket, config, Arc::new(Literal), level_max);
+        let starting = Server::start(runtime.clone(), disk, socket, config, Arc::new(Literal));
         let server = runtime.spawn("start", starting).await.unwrap().unwrap();
         self.servers.lock().unwrap().insert(node, (server, runtime));
     }
@@ -259,8 +253,8 @@ impl Cluster {
     }
 
     /// Returns a node as its port sees it. Each call creates another port, with its own sessions.
-    pub(crate) fn port(&self, node: u64) -> PortNode {
-        PortNode::of(&self.server(node), &self.clock)
+    pub(crate) fn port(&self, node: u64) -> LocalServer {
+        LocalServer::of(&self.server(node), &self.clock)
     }
 
     /// Returns a client for the service of one node.

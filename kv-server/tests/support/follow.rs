@@ -156,7 +156,10 @@ impl Site {
     /// Makes the history drop all that there is so far.
     pub(crate) async fn compact(&self) {
         for node in self.nodes {
-            self.cluster.server(node).limit_history(HistoryLimits { size_max: u64::MAX, age_ms_max: 3_000 });
+            self.cluster
+                .server(node)
+                .node()
+                .limit_history(HistoryLimits { size_max: u64::MAX, age_ms_max: 3_000 });
         }
         let (revision, _) = self.state().await;
         let is_gone =

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use kv_client::api::{Attach, CommitReply, Operation, Transaction};
-use kv_server::port::PortNode;
+use kv_server::server::LocalServer;
 use kv_server_node::types::RequestContext;
 use rpc_core::driver::fault::LinkPolicy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
@@ -23,7 +23,7 @@ pub(crate) fn delay_links(cluster: &Cluster, delay: Duration) {
 }
 
 /// Grants a lease with one key.
-pub(crate) async fn grant(port: &PortNode, key: &'static str, ttl_ms: u64) -> u64 {
+pub(crate) async fn grant(port: &LocalServer, key: &'static str, ttl_ms: u64) -> u64 {
     let put = Operation::put_with(key, "", Attach::New);
     let grant = Transaction { grant_ms: Some(ttl_ms), ..Transaction::default().then(put) };
     match port.commit(RequestContext::port(), grant.into()).await.unwrap() {

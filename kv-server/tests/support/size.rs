@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use kv_client::api::{ChangeError, KvClusterClient, KvError, MemberChange, ResizeRequest, Resized, Role};
+use kv_client::api::{ChangeError, KvError, KvSizeClient, MemberChange, ResizeRequest, Resized, Role};
 use kv_client::{Client, Outcome};
 use kv_server::server::{Server, ServerConfig};
 use kv_server::size::{Pattern, SizeConfig};
@@ -60,11 +60,9 @@ impl Pods {
             let size = SizeConfig { pattern: pattern(), number, size, replaces_lost: true };
             let mut node = NodeConfig::new(number, size.members());
             node.joining = number >= size.size;
-            let others = node.members.iter().filter(|it| it.0 != number).map(|it| it.1.clone()).collect();
-            let config = ServerConfig::new(node, Security::insecure());
+            let config = ServerConfig { size: Some(size), ..ServerConfig::new(node, Security::insecure()) };
             let starting = Server::start(runtime.clone(), disk, socket, config, Arc::new(Literal));
             let server = runtime.spawn("start", starting).await.unwrap().unwrap();
-            server.keep_size(size, others, Arc::new(Literal));
             self.servers.lock().unwrap().insert(number, server);
         }
     }
@@ -118,8 +116,7 @@ impl Pods {
 
     pub(crate) async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
         loop {
-            let leader =
-                KvClusterClient::new(self.peer.remote(address(self.leader_with("", |_| true).await)));
+            let leader = KvSizeClient::new(self.peer.remote(address(self.leader_with("", |_| true).await)));
             match leader.resize(ResizeRequest { size }).timeout(Duration::from_secs(60)).await {
                 Ok(resized) => return Ok(resized),
                 Err(CallError::Method(ChangeError::Refused(KvError::NotLeader { .. }))) => {}

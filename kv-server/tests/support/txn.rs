@@ -4,7 +4,7 @@ pub(crate) mod model;
 
 use bytes::Bytes;
 use kv_client::api::{Item, KeyRange};
-use kv_server::port::PortNode;
+use kv_server::server::LocalServer;
 use kv_server_machine::txn::{Delete, Op, Put, Range, Txn};
 use kv_server_node::types::RequestContext;
 use kv_server_node::types::answers::AnswerMemory;
@@ -15,7 +15,7 @@ use crate::support::txn::model::Whole;
 
 /// Client of the port of one node.
 pub(crate) struct Port {
-    pub(crate) node: PortNode,
+    pub(crate) node: LocalServer,
     pub(crate) context: RequestContext,
 }
 

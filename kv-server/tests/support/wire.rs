@@ -15,8 +15,7 @@ use kv_client::api::{
 };
 use kv_http::testing::{Tasks, serve_streams};
 use kv_http::{Config, Serving};
-use kv_server::port::{PortNode, Process};
-use kv_server::server::{Server, ServerConfig};
+use kv_server::server::{LocalServer, Process, Server, ServerConfig};
 use kv_server_node::types::RequestContext;
 use raft_node::config::Timers;
 use raft_node::machine::HistoryLimits;
@@ -99,8 +98,11 @@ async fn found(cluster: &Cluster, nodes: &[u64], hold: Option<u8>) {
         cluster.wipe(*node);
     }
     for node in nodes {
-        cluster.start_holding(*node, hold).await;
-        cluster.server(*node).tell_http_url(format!("http://node{node}:2379"));
+        let configure = |config: &mut ServerConfig| {
+            config.level_max = hold;
+            config.service.http_url = Some(format!("http://node{node}:2379"));
+        };
+        cluster.start_with(*node, configure).await;
     }
     if cluster.leader(nodes).await != 1 {
         cluster.library().member_change(MemberChange::Lead { id: Some(1) }).await.unwrap();
@@ -114,7 +116,7 @@ pub(crate) struct Port {
     pub(crate) level: u8,
     /// Runtime of the clients.
     pub(crate) runtime: Runtime,
-    pub(crate) node: PortNode,
+    pub(crate) node: LocalServer,
     pub(crate) listener: mpsc::UnboundedSender<(DuplexStream, SocketAddr)>,
     pub(crate) serving: Serving,
     pub(crate) stop: oneshot::Sender<()>,
@@ -122,7 +124,7 @@ pub(crate) struct Port {
 
 impl Port {
     pub(crate) fn open(cluster: Cluster, level: u8, configure: fn(&mut Config)) -> Self {
-        let node = PortNode::new(cluster.runtime(1), Some(Box::new(SimProcess)));
+        let node = LocalServer::new(cluster.runtime(1), Some(Box::new(SimProcess)));
         node.start(&cluster.server(1));
         Self::serve(cluster.runtime(1), node, cluster, level, configure)
     }
@@ -130,7 +132,7 @@ impl Port {
     /// Opens the port of `node`, with its tasks in `runtime`.
     pub(crate) fn serve(
         runtime: Runtime,
-        node: PortNode,
+        node: LocalServer,
         cluster: Cluster,
         level: u8,
         configure: fn(&mut Config),
@@ -195,7 +197,7 @@ impl Port {
 
     /// Limits the history to `size_max` bytes, and waits until it has lost `revision`.
     pub(crate) async fn forget(&self, revision: u64, size_max: u64) {
-        self.cluster.server(1).limit_history(HistoryLimits { size_max, ..HistoryLimits::DEFAULT });
+        self.cluster.server(1).node().limit_history(HistoryLimits { size_max, ..HistoryLimits::DEFAULT });
         let path = format!("/kv/-?rev={revision}");
         let is_gone = async || (self.plain("GET", &path, "").await.status == 410).then_some(());
         self.cluster.eventually("a shorter history", is_gone).await;
@@ -221,7 +223,7 @@ impl Process for SimProcess {
         Some(4_096)
     }
 
-    fn folder(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         unreachable!("snapshots are tested with real processes")
     }
 

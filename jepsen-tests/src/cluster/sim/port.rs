@@ -5,15 +5,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use kv_server::port::PortNode;
-use kv_server::server::Server;
+use kv_server::server::{LocalServer, Server};
 use rpc_core::runtime::{Aborted, Runtime, Task};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::{mpsc, oneshot};
 
 /// Open port.
 pub(super) struct SimPort {
-    node: PortNode,
+    node: LocalServer,
     listener: mpsc::UnboundedSender<(DuplexStream, SocketAddr)>,
     close: oneshot::Sender<()>,
     closed: Task<()>,
@@ -22,7 +21,7 @@ pub(super) struct SimPort {
 impl SimPort {
     /// Opens the port before its node has started, as the program does.
     pub(super) fn open(runtime: &Runtime, address: SocketAddr) -> Self {
-        let node = PortNode::new(runtime.clone(), None);
+        let node = LocalServer::new(runtime.clone(), None);
         let (listener, connections) = mpsc::unbounded_channel();
         let (close, closing) = oneshot::channel();
         let config = kv_http::Config::new(address);

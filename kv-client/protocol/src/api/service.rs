@@ -212,13 +212,6 @@ pub trait KvCluster {
     /// Adds, promotes, updates or removes a member, and returns its id (admin).
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError>;
 
-    /// Stores the size, and removes the members whose numbers are not below it (admin). Does not wait for the nodes
-    /// that are missing: each of them calls `take_place`. Only the leader answers these two.
-    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError>;
-
-    /// Makes a node the voter with its number, if the size includes that number (admin).
-    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError>;
-
     /// Returns the size of the session table, and some of the sessions (admin).
     #[rpc(idempotent)]
     async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError>;
@@ -235,6 +228,17 @@ pub trait KvCluster {
     /// Returns a part of a snapshot that the asked node offered (admin).
     #[rpc(idempotent)]
     async fn snapshot_part(&self, ctx: Ctx, request: SnapshotPart) -> Result<SnapshotBytes, KvError>;
+}
+
+/// Size of a cluster whose members have their addresses from a pattern.
+#[rpc_core::service(name = "kv")]
+pub trait KvSize {
+    /// Stores the size, and removes the members whose numbers are not below it (admin). Does not wait for the nodes
+    /// that are missing: each of them calls `take_place`. Only the leader answers these two.
+    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError>;
+
+    /// Makes a node the voter with its number, if the size includes that number (admin).
+    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError>;
 }
 
 /// Continuous backups, and keys as they were earlier.

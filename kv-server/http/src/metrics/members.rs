@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus, Member, Role, Roster, Status};
 use kv_client::survey::{Description, Survey, counter, names};
-use kv_server_node::port::PortNode;
+use kv_server_node::server::LocalServer;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use tokio::sync::Mutex;
@@ -22,7 +22,7 @@ use super::load::{Counts, Load};
 
 /// Members of the cluster, as this port knows them.
 pub(crate) struct Members {
-    node: PortNode,
+    node: LocalServer,
     runtime: Runtime,
     known: Mutex<Known>,
 }
@@ -168,7 +168,7 @@ struct Sample {
 }
 
 impl Members {
-    pub(crate) fn new(node: PortNode, runtime: Runtime) -> Self {
+    pub(crate) fn new(node: LocalServer, runtime: Runtime) -> Self {
         Self { node, runtime, known: Mutex::default() }
     }
 

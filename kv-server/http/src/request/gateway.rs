@@ -14,7 +14,8 @@ use kv_client::api::{
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_server_machine::native_txn::Commit;
-use kv_server_node::port::{PortNode, Subscription};
+use kv_server_node::port::Subscription;
+use kv_server_node::server::LocalServer;
 use kv_server_node::types::answers::Reader;
 use kv_server_node::types::watch::{Selection, Update, Watch};
 use kv_server_node::types::{Answer, Error, MemberError, RequestContext, WriteError};
@@ -64,7 +65,7 @@ impl Deref for Gateway {
 /// Shared state of all requests.
 pub(crate) struct Shared {
     /// Node of the port, which decides what each client may do.
-    pub(crate) node: PortNode,
+    pub(crate) node: LocalServer,
     pub(crate) runtime: Runtime,
     pub(crate) site: Site,
     pub(crate) budget: Budget,
@@ -111,7 +112,7 @@ impl Drop for WatchPermit {
 impl Gateway {
     /// Creates the state for clients that have not said who they are. Streams end when `closing` is set.
     pub(crate) fn new(
-        node: PortNode,
+        node: LocalServer,
         runtime: Runtime,
         site: Site,
         limits: Limits,

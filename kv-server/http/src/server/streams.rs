@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use kv_server_node::port::PortNode;
+use kv_server_node::server::LocalServer;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -22,7 +22,7 @@ use crate::conn::link::Link;
 pub fn serve_streams<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     runtime: Runtime,
     config: Config,
-    node: PortNode,
+    node: LocalServer,
     connections: UnboundedReceiver<(T, SocketAddr)>,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {

@@ -12,11 +12,11 @@ use super::node;
 use crate::metrics::members::Members;
 
 /// Starts node 1 or 2 of a cluster of two.
-async fn start(world: &World, id: u64, disk: &SimDisk) -> Server {
+async fn start(world: &World, id: u64, disk: &SimDisk, url: Option<&str>) -> Server {
     let address = |id: u64| SocketAddr::from((Ipv4Addr::LOCALHOST, 7_300 + id as u16));
     let members = [1, 2].map(|id| (id, address(id).to_string()));
     let runtime = world.start(id);
-    node::start(&runtime, disk, world.bind(id, address(id)), NodeConfig::new(id, members.into())).await
+    node::start(&runtime, disk, world.bind(id, address(id)), NodeConfig::new(id, members.into()), url).await
 }
 
 #[test]
@@ -24,9 +24,9 @@ fn members_are_asked_again_and_dead_ones_keep_their_url() {
     let world = World::new(1);
     let runtime = world.observer();
     world.clone().run(async move {
-        let own = start(&world, 1, &node::empty_disk()).await;
+        let own = start(&world, 1, &node::empty_disk(), None).await;
         let other_disk = node::empty_disk();
-        start(&world, 2, &other_disk).await;
+        start(&world, 2, &other_disk, None).await;
         let own = node::ready(&own, &runtime).await;
         let status = own.status().await.unwrap();
         let members = Members::new(own, runtime.clone());
@@ -39,8 +39,8 @@ fn members_are_asked_again_and_dead_ones_keep_their_url() {
         ] {
             world.crash(2);
             other_disk.crash();
-            if let Some(url) = advertised {
-                start(&world, 2, &other_disk).await.tell_http_url(url.to_owned());
+            if advertised.is_some() {
+                start(&world, 2, &other_disk, advertised).await;
             }
             runtime.sleep(Duration::from_secs(2)).await;
 

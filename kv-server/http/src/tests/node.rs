@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthChange, AuthChanged, KeyRange, Permission, ROOT, WriteOp, WriteReply};
-use kv_server_node::port::PortNode;
-use kv_server_node::server::{Server, ServerConfig};
+use kv_server_node::server::{LocalServer, Server, ServerConfig};
 use kv_server_node::types::RequestContext;
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
@@ -28,25 +27,27 @@ pub(super) async fn start(
     disk: &SimDisk,
     socket: impl DatagramSocket,
     config: NodeConfig,
+    http_url: Option<&str>,
 ) -> Server {
-    let config = ServerConfig::new(config, Security::insecure());
+    let mut config = ServerConfig::new(config, Security::insecure());
+    config.service.http_url = http_url.map(str::to_owned);
     let starting = Server::start(runtime.clone(), disk.open(runtime), socket, config, Arc::new(Literal));
     runtime.spawn("start", starting).await.unwrap().unwrap()
 }
 
 /// Waits until the node commits writes, and returns it as its port sees it.
-pub(super) async fn ready(server: &Server, runtime: &Runtime) -> PortNode {
-    let node = PortNode::of(server, runtime);
+pub(super) async fn ready(server: &Server, runtime: &Runtime) -> LocalServer {
+    let node = LocalServer::of(server, runtime);
     node.write(context(), WriteOp::Delete { key: "missing".into() }).await.unwrap();
     node
 }
 
 /// Starts a cluster of one node in real time. It ends with the test's runtime.
-pub(super) async fn single() -> PortNode {
+pub(super) async fn single() -> LocalServer {
     let runtime = runtime();
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
     let config = NodeConfig::new(1, vec![(1, socket.local_addr().to_string())]);
-    let server = start(&runtime, &empty_disk(), socket, config).await;
+    let server = start(&runtime, &empty_disk(), socket, config, None).await;
     ready(&server, &runtime).await
 }
 

@@ -25,9 +25,6 @@ use crate::follow::source::{
     Access, Changes, Depth, Endpoints, Feed, Head, KeyPage, Pair, Presence, Reply, Source, SourceError,
 };
 
-/// Upper half of the client id of each socket of a node. A UDP port for members only also serves a follower.
-pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
-
 /// Client for a cluster of this store.
 pub(super) struct ClusterSource {
     runtime: Runtime,

@@ -11,6 +11,7 @@ use super::memory_estimate::{index_size, memory_shortage};
 use super::standby::Follow;
 use crate::etcd_snapshot::EtcdUsers;
 use crate::follow::source::{Access, Depth, Head, KeyPage, Source, SourceError};
+use crate::service::hook::check_readable;
 
 /// Inspects a page.
 ///
@@ -93,7 +94,7 @@ fn lack_of_memory(follow: &Follow, totals: &NextPage) -> Vec<Finding> {
 
 async fn verify(follow: &Follow, next: Option<NextPage>) -> Result<Inspected, KvError> {
     let (_, source) = follow.source().map_err(denied)?;
-    follow.check_readable()?;
+    check_readable(&follow.node)?;
     let next = next.unwrap_or_else(|| NextPage { revision: follow.revision(), ..NextPage::default() });
     if follow.revision() < next.revision {
         // Another node has answered the first page.

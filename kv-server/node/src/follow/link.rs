@@ -1,7 +1,7 @@
 //! Clients for sources.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use kv_client_protocol::api::{SourceConfig, SourceKind};
 use parking_lot::Mutex;
@@ -11,8 +11,9 @@ use rpc_core::peer::Peer;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeyRing, RingKeys};
 
-use super::cluster::{ClusterSource, MEMBER_LABEL};
+use super::cluster::ClusterSource;
 use crate::follow::source::{Pair, Source};
+use crate::service::admit::members_only::MEMBER_LABEL;
 
 /// What a node needs of its machine to reach other sources than a cluster with its own key.
 pub trait Outside: Send + Sync {
@@ -34,7 +35,7 @@ pub(super) struct Links {
     runtime: Runtime,
     peer: Peer,
     addresses: Arc<dyn KnownAddresses>,
-    pub(super) outside: OnceLock<Arc<dyn Outside>>,
+    outside: Option<Arc<dyn Outside>>,
     kept: Mutex<Vec<Link>>,
 }
 
@@ -46,8 +47,13 @@ struct Link {
 }
 
 impl Links {
-    pub(super) fn new(runtime: Runtime, peer: Peer, addresses: Arc<dyn KnownAddresses>) -> Self {
-        Self { runtime, peer, addresses, outside: OnceLock::new(), kept: Mutex::default() }
+    pub(super) fn new(
+        runtime: Runtime,
+        peer: Peer,
+        addresses: Arc<dyn KnownAddresses>,
+        outside: Option<Arc<dyn Outside>>,
+    ) -> Self {
+        Self { runtime, peer, addresses, outside, kept: Mutex::default() }
     }
 
     /// Returns the client for a source.
@@ -74,7 +80,7 @@ impl Links {
         if !(1..=ENDPOINTS_MAX).contains(&config.endpoints.len()) {
             return Err(format!("a source has 1 to {ENDPOINTS_MAX} addresses"));
         }
-        let outside = || self.outside.get().ok_or("this node can only follow a cluster with its own key");
+        let outside = || self.outside.as_ref().ok_or("this node can only follow a cluster with its own key");
         let own_peer = match (config.kind, &config.key_file) {
             (SourceKind::Etcd, _) => return outside()?.etcd(config, pair),
             (SourceKind::Cluster, None) => None,

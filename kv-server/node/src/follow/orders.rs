@@ -13,8 +13,8 @@ use super::inspect::{denied, require_other};
 use super::members::MemberQuestion;
 use super::runner::start_if_due;
 use super::standby::Follow;
+use crate::follow::propose::propose;
 use crate::follow::source::{Depth, Presence, SourceError};
-use crate::replica::proposal;
 
 /// Commits an order, and returns the state after it.
 ///
@@ -30,7 +30,7 @@ pub(crate) async fn order(
         let status = present_status(follow, deadline).await?;
         let command =
             Command::Order { seen: status.order_count, order: prepare(follow, &status, &order).await? };
-        match proposal::follow(&follow.node, &command, deadline).await? {
+        match propose(&follow.node, &command, deadline).await? {
             Outcome::Done => break,
             Outcome::Refused(Objection::IsBusy) if follow.runtime.now() + BUSY_TIME_LEFT < deadline => {
                 follow.runtime.sleep(BUSY_PAUSE).await;

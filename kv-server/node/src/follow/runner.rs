@@ -24,7 +24,7 @@ use crate::follow::source::{Depth, Head, Presence, SourceError};
 use crate::replica::readiness;
 
 /// Starts the task if the cluster follows a source or has one to fence, and there is none. It ends with that duty.
-pub(crate) fn start_if_due(follow: &Arc<Follow>) {
+pub(super) fn start_if_due(follow: &Arc<Follow>) {
     if !readiness::has_serving_level(&follow.node) {
         return;
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kv_client_protocol::api::{
-    FollowPhase, FollowStatus, Following, KvError, SourceConfig, SourceKind, Standby,
+    FollowPhase, FollowStatus, Following, KvError, KvStandbyClient, SourceConfig, SourceKind,
 };
 use kv_server_machine::follow::{Fence, Follower, OldSite, Relations};
 use kv_server_machine::{KvMachine, follow, rows_of};
@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::disk::Files;
 use raft_node::machine::VersionsRead;
-use raft_node::outcome::{Age, Consistency, Read};
+use raft_node::outcome::{Consistency, Read};
 use raft_node::resolver::KnownAddresses;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{Instant, Runtime};
@@ -30,6 +30,7 @@ use super::vault::Vault;
 use crate::follow::source::{Head, Pair, Presence, Source, SourceError};
 use crate::plant;
 use crate::replica::memory_budget::MemoryBudget;
+use crate::replica::refusal;
 
 /// Part of a node that follows. It does nothing while the cluster has no source.
 pub(crate) struct Follow {
@@ -59,12 +60,13 @@ impl Follow {
         addresses: Arc<dyn KnownAddresses>,
         memory: Arc<MemoryBudget>,
         files: Arc<dyn Files>,
+        outside: Option<Arc<dyn Outside>>,
     ) -> Self {
         Self {
             members: Members { node: node.clone(), peer: peer.clone(), addresses: Arc::clone(&addresses) },
             vault: Vault::open(files),
             fence_monitor: FenceMonitor::default(),
-            links: Links::new(runtime.clone(), peer, addresses),
+            links: Links::new(runtime.clone(), peer, addresses, outside),
             runtime,
             node,
             memory,
@@ -74,20 +76,6 @@ impl Follow {
             last_round: tokio::sync::Mutex::default(),
             is_running: AtomicBool::new(false),
         }
-    }
-
-    /// Lets the node reach etcd, and clusters with other keys. Only the first call has an effect.
-    pub(crate) fn reach(&self, outside: Arc<dyn Outside>) {
-        let _ = self.links.outside.set(outside);
-    }
-
-    /// Returns the conditions that `status` warns about, as its counters.
-    pub(crate) fn counters(&self) -> Vec<(String, u64)> {
-        let conditions = [
-            ("fenced", self.relations().fenced_for.is_some()),
-            ("old_site_unfenced", self.old_site().is_some()),
-        ];
-        conditions.into_iter().filter(|(_, holds)| *holds).map(|(name, _)| (name.to_owned(), 1)).collect()
     }
 
     /// Returns the source of a forced switch, if this cluster has yet to fence it.
@@ -170,48 +158,22 @@ impl Follow {
         Ok(FollowStatus { revision, order_count, following, fenced_for, switched, has_unchecked_access })
     }
 
-    /// Reads the keys of a standby. A linearizable read first reaches the revision of the source, and the age of a stale one
-    /// includes the lag.
-    ///
-    /// # Errors
-    /// Fails as a read of the node does, or with a [`Standby`] error.
-    pub(crate) async fn read_on_standby<T: Send>(
-        &self,
-        consistency: Consistency,
-        deadline: Instant,
-        read: &(impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync),
-    ) -> Result<Read<T>, KvError> {
-        self.check_readable()?;
-        if consistency == Consistency::Linearizable && !plant::FOLLOWER_READ_UNCONFIRMED.is_planted() {
-            self.confirm(deadline).await?;
-        }
-        let checked = |rows: &dyn VersionsRead| match unreadable(rows) {
-            Some(error) => Ok(Err(error)),
-            None => read(rows).map(Ok),
+    /// As [`Follow::status`], as the leader knows it if `asks_leader` and it answers.
+    pub(crate) async fn recent_status(&self, asks_leader: bool) -> Result<FollowStatus, KvError> {
+        let own = self.status().map_err(|error| KvError::Disk { reason: error.to_string() })?;
+        let Some(leader) = self.node.leader_address().filter(|_| asks_leader && own.following.is_some())
+        else {
+            return Ok(own);
         };
-        let Read { value, revision, age } = self.read_node(Consistency::Stale, deadline, checked).await?;
-        let lag = self.lock_gauge().1.lag(revision, self.runtime.now());
-        let age = match (consistency, age, lag) {
-            (Consistency::Linearizable, ..) => Age::Linearizable,
-            (Consistency::Stale, Age::AtMost(age), Some(lag)) => Age::AtMost(age.max(lag)),
-            (Consistency::Stale, ..) => Age::Unbounded,
-        };
-        Ok(Read { value: value?, revision, age })
-    }
-
-    /// Checks that this node's keys may be read now.
-    ///
-    /// # Errors
-    /// Fails with a [`Standby`] error.
-    pub(crate) fn check_readable(&self) -> Result<(), KvError> {
-        self.node.look(|rows, _| unreadable(rows)).map_or(Ok(()), Err)
+        let leader = KvStandbyClient::new(self.members.peer.remote(leader));
+        Ok(leader.follow_status(false).timeout(LEADER_TIMEOUT).once().await.unwrap_or(own))
     }
 
     /// Waits until this node has the revision that the source has now.
-    async fn confirm(&self, deadline: Instant) -> Result<(), KvError> {
+    pub(super) async fn confirm(&self, deadline: Instant) -> Result<(), KvError> {
         let refused = |why: &dyn std::fmt::Display| {
             let rest = format!("and cannot confirm its revision, so only stale reads work: {why}");
-            self.node.look(|rows, _| refusal(rows, &rest))
+            self.node.look(|rows, _| refusal::following(rows, &rest))
         };
         if self.follower().is_some_and(|follower| matches!(follower.phase, FollowPhase::Halted(_))) {
             return Err(refused(&"it has halted"));
@@ -371,10 +333,10 @@ impl Follow {
         read: impl FnMut(&dyn VersionsRead) -> io::Result<T> + Send,
     ) -> Result<Read<T>, KvError> {
         let read = self.node.load_versions(consistency, deadline, read).await;
-        read.map_err(|error| crate::replica::refusal::of_read(error, &self.node))
+        read.map_err(|error| refusal::of_read(error, &self.node))
     }
 
-    fn lock_gauge(&self) -> MutexGuard<'_, (u128, Gauge)> {
+    pub(super) fn lock_gauge(&self) -> MutexGuard<'_, (u128, Gauge)> {
         self.gauge.lock()
     }
 }
@@ -383,28 +345,8 @@ fn no_source() -> SourceError {
     SourceError::Refused("this cluster has no source".to_owned())
 }
 
-/// Returns the error for any read of these rows, if there is one.
-fn unreadable(rows: &dyn VersionsRead) -> Option<KvError> {
-    match follow::standby(rows)? {
-        Standby::Fenced => Some(fenced()),
-        Standby::Follows => {
-            (!follow::is_whole(rows)).then(|| refusal(rows, "and has no whole copy of it yet"))
-        }
-    }
-}
-
-/// Returns the error of a follower. Its sentence names the source, and ends with `rest`.
-pub(crate) fn refusal(rows: &dyn VersionsRead, rest: &str) -> KvError {
-    let config = follow::source(rows).ok().flatten();
-    let source = config.map_or_else(|| "a source".to_owned(), |config| config.kind.at(&config.endpoints));
-    Standby::Follows.error(format_args!("{source}, {rest}"))
-}
-
-/// Returns the error of a fenced cluster.
-pub(crate) fn fenced() -> KvError {
-    Standby::Fenced.error("for a switch to its standby: use the addresses of that one")
-}
-
+/// Time for which a request for the state waits for the leader.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(400);
 /// Time for which a linearizable read waits for the source and its changes.
 const CONFIRM_TIME_MAX: Duration = Duration::from_secs(3);
 /// Longest time between two looks at the revision. Skipped revisions are no change that would end the wait.

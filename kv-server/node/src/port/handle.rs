@@ -1,36 +1,18 @@
 //! Dispatches HTTP requests to the workers, and holds them while the node starts.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client_protocol::api::KvError;
-use kv_client_requests::Client;
 use rpc_core::runtime::{Instant, Runtime, Task};
 use tokio::sync::SetOnce;
 
 use super::repeat::{Failure, repeat};
 use super::writer::{Write, Writer};
 use crate::replica::workers::WhileAwaited;
-use crate::server::Server;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
 use crate::types::{Answer, Error, RequestContext, WriteError, Written};
-
-/// Parts of a node's process that the node itself does not know. A simulated node has none.
-pub trait Process: Send + Sync {
-    /// Returns the metrics of the node in the text format of OpenMetrics, without the mark at its end.
-    fn metrics(&self, server: &Server) -> String;
-
-    /// Returns the size of the node's data on its disk in bytes.
-    fn data_size(&self) -> Option<u64>;
-
-    /// Returns a folder with space for snapshots.
-    fn folder(&self) -> PathBuf;
-
-    /// Returns a client of the node with the cluster's key.
-    fn client(&self) -> Client;
-}
 
 /// Node for callers in the same process. It exists before the node has started, and requests wait for that. Cheap to clone.
 ///
@@ -43,15 +25,11 @@ pub struct PortNode(pub(super) Arc<Shared>);
 pub(super) struct Shared {
     /// Runtime of the port.
     pub(super) runtime: Runtime,
-    pub(super) process: Option<Box<dyn Process>>,
     started: SetOnce<Started>,
-    /// Locked while a snapshot is written, because each takes a thread, memory and disk space.
-    pub(super) snapshot_turn: tokio::sync::Mutex<()>,
 }
 
 /// Node that has started.
 pub(super) struct Started {
-    pub(super) server: Server,
     pub(super) running: Running,
     inside: Arc<Inside>,
 }
@@ -72,7 +50,7 @@ struct Inside {
 }
 
 /// Request that is being served.
-pub(super) struct Call {
+pub struct Call {
     inside: Arc<Inside>,
     pub(super) context: RequestContext,
     /// End of the client's time, on the clock of the node.
@@ -80,29 +58,16 @@ pub(super) struct Call {
 }
 
 impl PortNode {
-    /// Creates the node of a port whose tasks run in `runtime`. Requests wait for [`PortNode::start`].
-    pub fn new(runtime: Runtime, process: Option<Box<dyn Process>>) -> Self {
-        Self(Arc::new(Shared {
-            runtime,
-            process,
-            started: SetOnce::new(),
-            snapshot_turn: Default::default(),
-        }))
+    /// Creates the node for callers whose tasks run in `runtime`. Requests wait for [`PortNode::start`].
+    pub fn new(runtime: Runtime) -> Self {
+        Self(Arc::new(Shared { runtime, started: SetOnce::new() }))
     }
 
-    /// Returns the node of a port without a process, as in a simulation. `runtime` may be that of `server`.
-    pub fn of(server: &Server, runtime: &Runtime) -> Self {
-        let node = Self::new(runtime.clone(), None);
-        node.start(server);
-        node
-    }
-
-    /// Passes the requests to `server` from now on. Only the first call has an effect.
-    pub fn start(&self, server: &Server) {
-        let service = server.service();
+    /// Passes the requests to `service` from now on, which must have started. Only the first call has an effect.
+    pub fn start(&self, service: &Arc<Service>) {
+        let running = service.running().expect("the service has started").clone();
         let inside = Inside { service: Arc::clone(service), writer: Writer::new(Arc::clone(service)) };
-        let running = server.running();
-        let _ = self.0.started.set(Started { server: server.clone(), running, inside: Arc::new(inside) });
+        let _ = self.0.started.set(Started { running, inside: Arc::new(inside) });
     }
 
     /// Closes the sessions of the port within `patience`, except for those with a write of unknown outcome.
@@ -131,7 +96,7 @@ impl PortNode {
 
     /// Returns the service of the node if it has started.
     pub(super) fn service(&self) -> Option<&Service> {
-        Some(self.started()?.server.service())
+        Some(self.started()?.service())
     }
 
     /// Waits for the start of the node, however long that takes.
@@ -153,7 +118,7 @@ impl PortNode {
     }
 
     /// Performs a request on a worker. It ends if its answer is dropped.
-    pub(super) fn ask<T, F>(
+    pub fn ask<T, F>(
         &self,
         context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
@@ -166,7 +131,7 @@ impl PortNode {
     }
 
     /// As [`PortNode::ask`], on the thread of consensus.
-    pub(super) fn ask_node<T, F>(
+    pub fn ask_node<T, F>(
         &self,
         context: RequestContext,
         request: impl FnOnce(Call) -> F + Send + 'static,
@@ -235,6 +200,10 @@ pub(super) fn starting() -> Error {
 }
 
 impl Started {
+    pub(super) fn service(&self) -> &Service {
+        &self.inside.service
+    }
+
     /// Starts a request as a task of its own. As a part of its connection, it would keep its turn in the admission while a
     /// client that takes no answers holds that up.
     fn spawn<F>(
@@ -246,7 +215,7 @@ impl Started {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let service = self.server.service();
+        let service = self.service();
         let runtime = match thread {
             Thread::Worker => service.workers.runtime(),
             Thread::Node => service.runtime(),
@@ -256,13 +225,14 @@ impl Started {
 
     /// Begins a request.
     pub(super) fn call(&self, context: RequestContext) -> Call {
-        let deadline = self.server.service().runtime().now() + context.timeout;
+        let deadline = self.service().runtime().now() + context.timeout;
         Call { inside: Arc::clone(&self.inside), context, deadline }
     }
 }
 
 impl Call {
-    pub(super) fn service(&self) -> &Service {
+    /// Returns the service of the node.
+    pub fn service(&self) -> &Service {
         &self.inside.service
     }
 
@@ -276,21 +246,15 @@ impl Call {
     }
 
     /// Returns the sender of the request, for its admission.
-    pub(super) fn origin(&self) -> Origin<'_> {
+    pub fn origin(&self) -> Origin<'_> {
         Origin::Port { context: &self.context, deadline: self.deadline }
     }
 
     /// As [`repeat`], until the end of the client's time.
-    pub(super) fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
+    pub fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &self,
         attempt: impl Fn() -> F,
     ) -> impl Future<Output = Result<T, Error>> {
         repeat(self.service().runtime(), self.deadline, attempt)
-    }
-}
-
-impl std::fmt::Debug for PortNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("PortNode").field(&self.started().map(|started| &started.server)).finish()
     }
 }

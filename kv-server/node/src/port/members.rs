@@ -5,8 +5,7 @@ use std::time::Duration;
 use futures_util::TryFutureExt;
 use futures_util::future::join_all;
 use kv_client_protocol::api::{
-    BackupStatus, Changed, KvBackupClient, KvError, KvNodeClient, MemberChange, RosterChange, RosterError,
-    Status,
+    Changed, KvError, KvNodeClient, MemberChange, RosterChange, RosterError, Status,
 };
 use kv_client_requests::load::{ClusterLoad, Missing};
 use rpc_core::rpc::{CallError, Remote};
@@ -15,27 +14,29 @@ use super::handle::Call;
 use super::repeat::Failure;
 use crate::types::{Error, MemberError};
 
-/// Returns the member at `address` for calls.
-async fn remote(call: &Call, address: &str) -> Result<Remote, Error> {
-    let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
-    let running = call.service().running().ok_or_else(|| unreachable("this node does not run"))?;
-    // A follower may never have needed the name of another follower. The first question starts its lookup.
-    let runtime = call.service().runtime();
-    let resolved_by = runtime.now() + ANSWER_TIME_MAX;
-    let found = loop {
-        match running.node.address_of(address) {
-            Some(found) => break found,
-            None if runtime.now() < resolved_by => runtime.sleep(LOOKUP_PAUSE).await,
-            None => return Err(unreachable("no IP address is known")),
-        }
-    };
-    Ok(running.peer.remote(found))
+impl Call {
+    /// Returns the member at `address` for calls.
+    pub async fn remote(&self, address: &str) -> Result<Remote, Error> {
+        let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
+        let running = self.service().running().ok_or_else(|| unreachable("this node does not run"))?;
+        // A follower may never have needed the name of another follower. The first question starts its lookup.
+        let runtime = self.service().runtime();
+        let resolved_by = runtime.now() + ANSWER_TIME_MAX;
+        let found = loop {
+            match running.node.address_of(address) {
+                Some(found) => break found,
+                None if runtime.now() < resolved_by => runtime.sleep(LOOKUP_PAUSE).await,
+                None => return Err(unreachable("no IP address is known")),
+            }
+        };
+        Ok(running.peer.remote(found))
+    }
 }
 
 /// Asks another member for its status and the URL of its port, as a client does.
 pub(super) async fn member(call: Call, address: String) -> Result<(Status, Option<String>), Error> {
     let unreachable = |why: &str| Error::Unreachable(format!("{address}: {why}"));
-    let remote = remote(&call, &address).await?;
+    let remote = call.remote(&address).await?;
     let status = match KvNodeClient::new(remote.clone()).status().timeout(ANSWER_TIME_MAX).once().await {
         Ok(status) => status,
         Err(CallError::Method(never)) => match never {},
@@ -45,22 +46,6 @@ pub(super) async fn member(call: Call, address: String) -> Result<(Status, Optio
         Ok(answer) => Ok((status, answer.url)),
         Err(CallError::Method(never)) => match never {},
         Err(CallError::Rpc(error)) => Err(unreachable(&error.message)),
-    }
-}
-
-/// Asks another member for the state of the backups, or this node without an address.
-pub(super) async fn backup_status(
-    call: Call,
-    address: Option<String>,
-) -> Result<Option<BackupStatus>, Error> {
-    let Some(address) = address else {
-        return Ok(call.service().backups.get().map(|backups| backups.status()));
-    };
-    let member = KvBackupClient::new(remote(&call, &address).await?);
-    match member.backup_status().timeout(ANSWER_TIME_MAX).once().await {
-        Ok(status) => Ok(status),
-        Err(CallError::Method(error)) => Err(error.into()),
-        Err(CallError::Rpc(error)) => Err(Error::Unreachable(format!("{address}: {}", error.message))),
     }
 }
 
@@ -74,7 +59,7 @@ pub(super) async fn load(call: Call) -> Result<ClusterLoad, Error> {
     let mut calls = Vec::new();
     for member in &others {
         calls.push(async move {
-            let asked = KvNodeClient::new(remote(call, &member.address).await?);
+            let asked = KvNodeClient::new(call.remote(&member.address).await?);
             Ok::<_, Error>(asked.last_minute().timeout(LOAD_TIME_MAX).once().await)
         });
     }
@@ -113,7 +98,7 @@ fn failure_of_change(error: Error) -> Failure {
 }
 
 /// Time limit of one call to another member.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
+pub const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 /// Time between two looks at a name that is being resolved.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(10);
 /// Time for which a member is asked for its load. The slow ones matter most.

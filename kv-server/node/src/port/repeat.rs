@@ -10,7 +10,7 @@ use rpc_core::runtime::{Instant, Runtime};
 use crate::types::Error;
 
 /// Attempt that was not served.
-pub(super) enum Failure {
+pub enum Failure {
     /// The error decides whether another attempt follows, and after which pause.
     Usual(Error),
     /// The cause is removed, so another attempt follows at once if there is time.

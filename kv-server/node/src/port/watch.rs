@@ -31,7 +31,7 @@ pub(super) async fn subscribe(
         .await?;
     }
 
-    let subscriber = started.server.service().watches(&started.running).subscriber(&context);
+    let subscriber = started.service().watches(&started.running).subscriber(&context);
     Ok(Subscription { node, context, token, subscriber })
 }
 

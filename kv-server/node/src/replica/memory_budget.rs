@@ -23,7 +23,7 @@ const LEASE_MEMORY: u64 = 512;
 /// Budget of one node. All sizes are in bytes. Nothing is limited until it has shares, or a limit for the keys.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
-    shares: OnceLock<Shares>,
+    shares: Option<Shares>,
     keys_share: OnceLock<u64>,
     /// New keys that the state may not show yet.
     pub(crate) in_flight: Arc<InFlight>,
@@ -42,11 +42,17 @@ pub(crate) struct MemoryBudget {
     is_process_full: AtomicBool,
 }
 
-impl Default for MemoryBudget {
-    fn default() -> Self {
+/// Returns the charge of a new key.
+pub(crate) fn charge_of_key(key: &[u8]) -> u64 {
+    // Its row has one byte more, for the class.
+    index_size_of(1, key.len() + 1) as u64
+}
+
+impl MemoryBudget {
+    pub(crate) fn new(shares: Option<Shares>) -> Self {
         Self {
-            shares: OnceLock::new(),
-            keys_share: OnceLock::new(),
+            shares,
+            keys_share: shares.map(|shares| OnceLock::from(shares.keys)).unwrap_or_default(),
             in_flight: Arc::default(),
             port_size: AtomicU64::new(0),
             others_size: Arc::default(),
@@ -57,19 +63,6 @@ impl Default for MemoryBudget {
             clients_max: AtomicU64::new(u64::MAX),
             is_process_full: AtomicBool::new(false),
         }
-    }
-}
-
-/// Returns the charge of a new key.
-pub(crate) fn charge_of_key(key: &[u8]) -> u64 {
-    // Its row has one byte more, for the class.
-    index_size_of(1, key.len() + 1) as u64
-}
-
-impl MemoryBudget {
-    /// Sets all shares. Only the first call has an effect.
-    pub(crate) fn divide(&self, shares: Shares) {
-        self.limit_keys(self.shares.get_or_init(|| shares).keys);
     }
 
     /// Sets the share of the keys alone. Only the first call has an effect.
@@ -108,7 +101,7 @@ impl MemoryBudget {
 
     /// Returns whether puts must wait until the leader has shortened the history.
     pub(crate) fn is_history_full(&self, node: &Node<KvMachine>) -> bool {
-        self.shares.get().is_some_and(|shares| {
+        self.shares.as_ref().is_some_and(|shares| {
             let state = node.memory_use();
             state.history as u64 > self.history_max(shares, state)
         })
@@ -138,7 +131,7 @@ impl MemoryBudget {
     }
 
     pub(crate) fn backup_limits(&self) -> BackupLimits {
-        BackupLimits::of(self.shares.get().map_or(u64::MAX, |shares| shares.whole))
+        BackupLimits::of(self.shares.as_ref().map_or(u64::MAX, |shares| shares.whole))
     }
 
     /// Returns whether the real use of the process is close to the whole.
@@ -148,7 +141,7 @@ impl MemoryBudget {
 
     /// Returns the charges by their names in the status, if the node has shares.
     pub(crate) fn counters(&self, node: &Node<KvMachine>) -> Vec<(String, u64)> {
-        if self.shares.get().is_none() {
+        if self.shares.as_ref().is_none() {
             return Vec::new();
         }
         let state = node.memory_use();
@@ -170,13 +163,13 @@ impl MemoryBudget {
 
     /// Returns the memory that the HTTP port and the other clients keep, whatever the rest takes.
     fn clients_min(&self) -> u64 {
-        self.shares.get().map_or(0, |shares| shares.clients / 4)
+        self.shares.as_ref().map_or(0, |shares| shares.clients / 4)
     }
 
     /// Returns what counts against the share of the keys. That includes sessions beyond their own share.
     fn keys_size(&self, state: MemoryUse) -> u64 {
         let sessions =
-            self.shares.get().map_or(0, |shares| (state.sessions as u64).saturating_sub(shares.sessions));
+            self.shares.as_ref().map_or(0, |shares| (state.sessions as u64).saturating_sub(shares.sessions));
         state.rows as u64 + self.lease_count.load(Relaxed) * LEASE_MEMORY + sessions
     }
 

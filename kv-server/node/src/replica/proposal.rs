@@ -147,19 +147,6 @@ pub(crate) fn too_late(standby: Standby) -> KvError {
     })
 }
 
-/// Proposes a command about following, and returns its outcome.
-pub(crate) async fn follow(
-    node: &Node<KvMachine>,
-    command: &machine::follow::Command,
-    deadline: Instant,
-) -> Result<machine::follow::Outcome, KvError> {
-    let command = command.encode().map_err(|error| KvError::Disk { reason: error.to_string() })?;
-    match TransactionAnswer::decode(&settled(node.submit(command, deadline).await, node)?.detail) {
-        Some(TransactionAnswer::Followed(outcome)) => Ok(outcome),
-        _ => Err(KvError::Unknown),
-    }
-}
-
 /// Returns whether only the leader can propose a write.
 pub(crate) fn needs_leader(op: &WriteOp) -> bool {
     match op {

@@ -1,9 +1,10 @@
 //! Conversion of refusals from the host's types to those of the protocol. A refused request certainly had no
 //! effect.
 
-use kv_client_protocol::api::{Hint, KvError, Limited};
-use kv_server_machine::KvMachine;
+use kv_client_protocol::api::{Hint, KvError, Limited, Standby};
+use kv_server_machine::{KvMachine, follow};
 use raft_node::Node;
+use raft_node::machine::VersionsRead;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
 
 use super::readiness;
@@ -44,4 +45,16 @@ pub(crate) fn of_read(error: ReadError, node: &Node<KvMachine>) -> KvError {
 /// Converts a hint at another member.
 pub(crate) fn hint(hint: outcome::Hint) -> Hint {
     Hint { id: hint.id, address: hint.address }
+}
+
+/// Returns the error of a standby. Its sentence names the source, and ends with `rest`.
+pub(crate) fn following(rows: &dyn VersionsRead, rest: &str) -> KvError {
+    let config = follow::source(rows).ok().flatten();
+    let source = config.map_or_else(|| "a source".to_owned(), |config| config.kind.at(&config.endpoints));
+    Standby::Follows.error(format_args!("{source}, {rest}"))
+}
+
+/// Returns the error of a fenced cluster.
+pub(crate) fn fenced() -> KvError {
+    Standby::Fenced.error("for a switch to its standby: use the addresses of that one")
 }

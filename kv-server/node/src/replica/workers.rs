@@ -1,30 +1,21 @@
 //! Threads that serve requests, so that the thread of consensus need not (docs/internals/architecture.md).
 
 use std::pin::Pin;
-use std::sync::OnceLock;
 use std::task::{Context, Poll};
 
 use rpc_core::runtime::{Aborted, Runtime, Task};
 
-/// Workers of one node. Until it gets any, as in a simulation, its own runtime does their work.
-pub(crate) struct Workers {
-    own: Runtime,
-    given: OnceLock<Runtime>,
-}
+/// Workers of one node. Without any, as in a simulation, its own runtime does their work.
+pub(crate) struct Workers(Runtime);
 
 impl Workers {
-    pub(crate) fn new(own: Runtime) -> Self {
-        Self { own, given: OnceLock::new() }
-    }
-
-    /// Only the first call has an effect.
-    pub(crate) fn set(&self, runtime: Runtime) {
-        let _ = self.given.set(runtime);
+    pub(crate) fn new(runtime: Runtime) -> Self {
+        Self(runtime)
     }
 
     /// Returns their runtime. Its instants are not those of the node.
     pub(crate) fn runtime(&self) -> &Runtime {
-        self.given.get().unwrap_or(&self.own)
+        &self.0
     }
 }
 

@@ -7,15 +7,17 @@ use std::task::{Context, Poll};
 
 use kv_server_machine::KvMachine;
 use raft_node::disk::Disk;
+use raft_node::host::IndexTooLarge;
 use raft_node::resolver::KnownAddresses;
-use raft_node::{Boot, NodeConfig, Rescue, StartError};
+use raft_node::{Boot, Rescue, StartError};
 use rpc_core::driver::{DatagramSocket, Probe};
 use rpc_core::endpoint::{Datagram, Transmit};
 use rpc_core::peer::Peer;
 use rpc_core::rpc::Services;
 use rpc_core::runtime::Runtime;
 
-use super::options::Options;
+use super::config::ServerConfig;
+use crate::memory::mebibytes_for;
 
 type Socket = Box<dyn DatagramSocket>;
 
@@ -23,8 +25,7 @@ type Socket = Box<dyn DatagramSocket>;
 pub(super) struct Opening<'a> {
     pub(super) runtime: &'a Runtime,
     pub(super) disk: Disk,
-    pub(super) config: NodeConfig,
-    pub(super) options: &'a Options,
+    pub(super) config: &'a ServerConfig,
     pub(super) resolver: &'a Arc<dyn KnownAddresses>,
 }
 
@@ -39,11 +40,11 @@ impl Opening<'_> {
             Err(damage @ StartError::Damaged(_)) => damage,
             boot => return Ok((boot?, socket)),
         };
-        let rescue = Rescue::examine(self.runtime, &self.disk, &self.config).await.ok_or(damage)?;
+        let rescue = Rescue::examine(self.runtime, &self.disk, &self.config.node).await.ok_or(damage)?;
 
         let socket = SharedSocket(socket.into());
         let peer = start_peer(rescue.services(), Box::new(socket.clone()))?;
-        self.options.repairing.notify_one();
+        self.config.repairing.notify_one();
         let repaired = rescue.repair(peer.clone(), Arc::clone(self.resolver)).await;
         peer.close().await;
 
@@ -54,16 +55,29 @@ impl Opening<'_> {
     }
 
     async fn boot(&self) -> Result<Boot<KvMachine>, StartError> {
-        let settings = self.options.startup_settings();
+        let settings = self.config.startup_settings();
         Boot::open_with(
             self.runtime.clone(),
             self.disk.clone(),
             Arc::new(KvMachine),
-            self.config.clone(),
+            self.config.node.clone(),
             settings,
         )
         .await
     }
+}
+
+/// Names the memory that the node needs, if it has too little for its data. Returns other errors as they are.
+pub(super) fn explain_shortage(error: StartError) -> StartError {
+    if let StartError::Disk(cause) = &error
+        && let Some(IndexTooLarge { size }) = cause.get_ref().and_then(|cause| cause.downcast_ref())
+    {
+        let needed = mebibytes_for(*size as u64);
+        return StartError::Config(format!(
+            "the keys do not fit into the memory of this node: it needs {needed} MiB"
+        ));
+    }
+    error
 }
 
 /// Socket that outlasts its first peer.

@@ -2,23 +2,24 @@
 
 pub(crate) mod access;
 pub(super) mod admission;
-pub(super) mod admitted;
+pub mod admitted;
 pub(super) mod audit;
 mod busiest;
 mod key_shares;
 pub(super) mod labels;
-pub(crate) mod members_only;
-pub(super) mod operation;
-pub(crate) mod origin;
+pub mod members_only;
+pub mod operation;
+pub mod origin;
 pub(super) mod recent;
-pub(super) mod requests;
-mod slow_log;
+pub mod requests;
+pub(super) mod slow_log;
 pub(crate) mod turns;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
+use raft_node::NodeConfig;
+use rpc_core::endpoint;
 use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Notify;
 
@@ -28,14 +29,13 @@ use crate::audit::AuditLog;
 /// Limits, queues and counts of all requests.
 pub(crate) struct AdmissionState {
     runtime: Runtime,
-    /// See [`ServiceConfig::node_id`].
+    /// Configured id of the node, for logs.
     node_id: u64,
     /// See [`ServiceConfig::requests_max`].
     requests_max: usize,
-    /// Not set if the UDP port serves all clients.
-    members_only: OnceLock<members_only::MembersOnly>,
-    /// Set if the HTTP port demands a certificate or a token.
-    guarded_port: OnceLock<()>,
+    members_only: members_only::MembersOnly,
+    /// See [`ServiceConfig::is_http_guarded`].
+    is_http_guarded: bool,
     in_flight: AtomicUsize,
     pub(super) queues: Arc<admission::Admission>,
     pub(super) turns: turns::Turns,
@@ -44,37 +44,33 @@ pub(crate) struct AdmissionState {
     counts: admitted::Counts,
     requests: requests::Requests,
     slow_log: slow_log::SlowLog,
-    /// Not set if there is none.
-    audit_log: OnceLock<Arc<dyn AuditLog>>,
+    audit_log: Option<Arc<dyn AuditLog>>,
 }
 
 impl AdmissionState {
-    pub(super) fn new(runtime: &Runtime, config: &ServiceConfig) -> Self {
+    pub(super) fn new(
+        runtime: &Runtime,
+        config: &ServiceConfig,
+        node: &NodeConfig,
+        transport: &endpoint::Config,
+    ) -> Self {
+        // The same limit as that of the endpoint.
+        let answers_size_max = transport.answers_bytes_max.max(transport.message_size_max as u64);
         Self {
             runtime: runtime.clone(),
-            node_id: config.node_id,
+            node_id: node.id,
             requests_max: config.requests_max,
-            members_only: OnceLock::new(),
-            guarded_port: OnceLock::new(),
+            members_only: config.members_only,
+            is_http_guarded: config.is_http_guarded,
             in_flight: AtomicUsize::new(0),
-            turns: turns::Turns::new(runtime.clone(), config.answers_size_max),
-            queues: Arc::new(admission::Admission::new(runtime.clone(), config.writes_size_max)),
+            turns: turns::Turns::new(runtime.clone(), answers_size_max),
+            queues: Arc::new(admission::Admission::new(runtime.clone(), node.limits.proposal_bytes_max)),
             auth_changed: Arc::default(),
             counts: admitted::Counts::default(),
             requests: requests::Requests::default(),
-            slow_log: slow_log::SlowLog::default(),
-            audit_log: OnceLock::new(),
+            slow_log: slow_log::SlowLog::new(config.slow_request),
+            audit_log: config.audit.clone(),
         }
-    }
-
-    /// Adds events to this log from now on. Returns false, and does nothing, if there is a log already.
-    pub(crate) fn audit(&self, log: Arc<dyn AuditLog>) -> bool {
-        self.audit_log.set(log).is_ok()
-    }
-
-    /// Sets the duration from which a request is logged as slow. Only the first call has an effect.
-    pub(crate) fn set_slow_threshold(&self, threshold: Duration) {
-        let _ = self.slow_log.threshold.set(threshold);
     }
 
     /// Returns the counters of requests for the status.

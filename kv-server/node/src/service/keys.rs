@@ -8,7 +8,6 @@ pub(super) mod hash;
 pub(super) mod limits;
 pub(super) mod lock_reserve;
 pub(super) mod owners;
-pub(super) mod past;
 pub(super) mod prepare;
 mod put_delete_cas;
 pub(crate) mod read;

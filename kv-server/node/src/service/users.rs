@@ -7,20 +7,26 @@ mod logins;
 mod passwords;
 pub(crate) mod tokens;
 
-use std::sync::OnceLock;
-
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, SetOnce};
 
 use super::Running;
 
 /// Checks of passwords, and the lifetime of tokens.
-#[derive(Default)]
 pub(crate) struct UsersState {
     passwords: passwords::Passwords,
     extensions: extensions::Extensions,
-    /// Not set if it is the default.
-    pub(crate) token_ttl: OnceLock<tokens::TokenTtl>,
+    token_ttl: tokens::TokenTtl,
+}
+
+impl UsersState {
+    pub(super) fn new(token_ttl: tokens::TokenTtl) -> Self {
+        Self {
+            passwords: passwords::Passwords::default(),
+            extensions: extensions::Extensions::default(),
+            token_ttl,
+        }
+    }
 }
 
 /// State that identifies clients by their passwords and tokens.

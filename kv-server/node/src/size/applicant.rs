@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_client_protocol::api::{ChangeError, JoinReply, JoinRequest, KvClusterClient, KvError, KvNodeClient};
+use kv_client_protocol::api::{ChangeError, JoinReply, JoinRequest, KvError, KvNodeClient, KvSizeClient};
 use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::resolver::KnownAddresses;
@@ -89,7 +89,7 @@ impl Applicant {
     }
 
     /// Looks for a leader that a quorum follows. Its number may be beyond this node's setting.
-    async fn leader(&self, own: &Status) -> Option<KvClusterClient> {
+    async fn leader(&self, own: &Status) -> Option<KvSizeClient> {
         let mut unasked = VecDeque::from(self.others.clone());
         unasked.extend(own.members.iter().filter(|it| it.id != own.id).map(|it| it.address.clone()));
         unasked.extend(self.node.rejoining().into_iter().flat_map(|home| home.addresses));
@@ -111,7 +111,7 @@ impl Applicant {
             match KvNodeClient::new(remote.clone()).status().timeout(STATUS_TIMEOUT).once().await {
                 Ok(status) if status.cluster != Some(cluster) => {}
                 Ok(status) if status.role == Role::Leader && status.ready => {
-                    return Some(KvClusterClient::new(remote));
+                    return Some(KvSizeClient::new(remote));
                 }
                 Ok(status) => {
                     if let Some(leader) = status.leader {

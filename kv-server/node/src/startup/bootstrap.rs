@@ -16,7 +16,7 @@ use crate::server::Server;
 /// Returns the objection with which the node starts. It has not looked at its backups yet.
 pub(super) fn first_objection(startup: &StartupConfig) -> Option<String> {
     let unsearched = || {
-        let target = &startup.options.backups.as_ref()?.target;
+        let target = &startup.server.backups.as_ref()?.target;
         Some(format!("is still looking for backups of an earlier cluster in {target}"))
     };
     startup.evidence.as_ref().and_then(Evidence::objection).or_else(unsearched)

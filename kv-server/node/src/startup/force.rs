@@ -66,7 +66,7 @@ async fn running_unheard(startup: &StartupConfig, server: &Server) -> Option<Str
         Decision::Resume => {
             own.members.into_iter().filter(|it| it.id != own.id).map(|it| it.address).collect()
         }
-        _ => startup.others(),
+        _ => startup.server.others(),
     };
     addresses.retain(|address| !server.node().has_heard(address));
 

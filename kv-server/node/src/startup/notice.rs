@@ -76,14 +76,14 @@ pub(super) fn for_silence(server: &Server, members: Vec<String>) -> Advice {
 /// Returns the notice of a node that has taken over from etcd, and is no majority yet.
 pub(super) fn gathering(startup: &StartupConfig) -> Notice {
     let cause = "this node holds clients back until most members have copied the data".to_owned();
-    Notice { cause, advice: Advice::RegainQuorum(startup.others()) }
+    Notice { cause, advice: Advice::RegainQuorum(startup.server.others()) }
 }
 
 fn for_wait(startup: &StartupConfig, server: &Server, wait: &Wait) -> Option<Advice> {
     Some(match wait {
         Wait::Listening | Wait::Founder => return None,
-        Wait::Cluster if startup.options.size.is_some() => for_silence(server, startup.others()),
-        Wait::Cluster => Advice::Add(startup.others()),
+        Wait::Cluster if startup.server.size.is_some() => for_silence(server, startup.server.others()),
+        Wait::Cluster => Advice::Add(startup.server.others()),
         Wait::Founders(absent) => Advice::StartFounders(absent.clone()),
         Wait::Restorers(absent) => Advice::StartRestorers(absent.clone()),
         Wait::Heirs(absent) => Advice::StartHeirs(absent.clone()),
@@ -102,7 +102,7 @@ fn for_wait(startup: &StartupConfig, server: &Server, wait: &Wait) -> Option<Adv
 fn of_join(startup: &StartupConfig, server: &Server, join: &Join) -> Option<Notice> {
     let members = join.home.addresses.clone();
     let cause = join.lost.map_or_else(|| Wait::Cluster.to_string(), lost);
-    let replaces_itself = startup.replaces_lost() || join.is_rejoin && startup.options.size.is_none();
+    let replaces_itself = startup.replaces_lost() || join.is_rejoin && startup.server.size.is_none();
     if !join.serves {
         let cause = format!("{cause}. Cluster {:032x} has no quorum", join.home.cluster);
         return Some(match join.lost {
@@ -118,7 +118,7 @@ fn of_join(startup: &StartupConfig, server: &Server, join: &Join) -> Option<Noti
     let advice = match join.lost {
         Some(_) if replaces_itself => return None,
         Some(id) => Advice::Replace { id, member: join.lost_member, members },
-        None if startup.options.size.is_some() => Advice::Resize(members),
+        None if startup.server.size.is_some() => Advice::Resize(members),
         None if join.home.is_newcomer => return None,
         None => Advice::Add(members),
     };

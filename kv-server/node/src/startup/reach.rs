@@ -60,7 +60,7 @@ pub(super) async fn keep_explaining(startup: &StartupConfig, server: &Server) {
 fn suspects(startup: &StartupConfig, own: &Status) -> Vec<String> {
     let is_ready = own.is_ready();
     if own.members.is_empty() && !is_ready {
-        return startup.others();
+        return startup.server.others();
     }
     let is_heard = |age: Option<Duration>| own.role != Role::Leader || age.is_some_and(|age| age < INTERVAL);
     let others = own.members.iter().filter(|member| member.id != own.id);

@@ -33,7 +33,7 @@ pub(super) fn is_wanted(startup: &StartupConfig, data: &DamagedData) -> bool {
 }
 
 fn other_addresses(startup: &StartupConfig, data: &DamagedData) -> Vec<String> {
-    let mut addresses = [startup.others(), data.addresses.clone()].concat();
+    let mut addresses = [startup.server.others(), data.addresses.clone()].concat();
     addresses.retain(|address| address != startup.server.node.address());
     addresses.sort_unstable();
     addresses.dedup();

@@ -16,11 +16,11 @@ use crate::server::Server;
 
 /// Asks the cluster for this node's place until it has one.
 pub(super) async fn take_place(startup: &StartupConfig, server: &Server) {
-    if startup.options.size.is_some() {
+    if startup.server.size.is_some() {
         return;
     }
     let mut rejoiner =
-        Rejoiner { startup, server, members: startup.others(), has_moved: false, told: Vec::new() };
+        Rejoiner { startup, server, members: startup.server.others(), has_moved: false, told: Vec::new() };
     let mut failures = 0;
     loop {
         match rejoiner.step().await {
@@ -142,7 +142,7 @@ impl Rejoiner<'_> {
         let (leader, _) = contact.leader(cluster, &self.members).await.ok_or(NO_LEADER)?;
         let client = self.startup.contact(&[leader.to_string()])?;
         let changed = client.client.with_timeout(CHANGE_TIMEOUT).member_change(change).await;
-        if matches!(changed, Err(CallError::Method(_))) && !self.startup.options.startup.is_address_guessed {
+        if matches!(changed, Err(CallError::Method(_))) && !self.startup.server.startup.is_address_guessed {
             self.has_moved = !self.has_moved;
         }
 

@@ -23,14 +23,14 @@ pub(super) async fn notice(
     if own.is_ready() || !matches!(own.phase, Phase::Running | Phase::OldCopy { .. }) {
         server.tell_removed(false);
         // Such a node repeats its request by itself.
-        let is_rejoining = startup.options.size.is_none() && startup.replaces_lost();
+        let is_rejoining = startup.server.size.is_none() && startup.replaces_lost();
         return unfinished_replacement(server, &own).filter(|_| !is_rejoining);
     }
     let others = own.members.iter().filter(|member| member.id != own.id);
     // A new node learns the members with the state, whose transfer may take minutes.
     let awaits_state = own.members.is_empty();
     let mut members =
-        if awaits_state { startup.others() } else { others.map(|it| it.address.clone()).collect() };
+        if awaits_state { startup.server.others() } else { others.map(|it| it.address.clone()).collect() };
     // During a replacement, two members have one address.
     members.retain(|address| address != startup.server.node.address());
     members.sort_unstable();
@@ -49,7 +49,7 @@ pub(super) async fn notice(
         Some(_) => {}
     }
 
-    let mut addresses = [members, startup.others()].concat();
+    let mut addresses = [members, startup.server.others()].concat();
     addresses.sort_unstable();
     addresses.dedup();
     if awaits_state {
@@ -74,7 +74,7 @@ pub(super) async fn notice(
     server.tell_removed(true);
     let members = leader.members.into_iter().map(|member| member.address).collect();
     let advice =
-        if startup.options.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
+        if startup.server.size.is_some() { Advice::Resize(members) } else { Advice::TakeBack(members) };
     Some(Notice { cause: REMOVED.to_owned(), advice })
 }
 
@@ -84,7 +84,7 @@ fn replacement_before_seat(
     startup: &StartupConfig,
     leader: &kv_client_protocol::api::Status,
 ) -> Option<Notice> {
-    startup.options.size.as_ref()?;
+    startup.server.size.as_ref()?;
     let node = &startup.server.node;
     let (_, address) = node.members.iter().find(|(id, _)| *id == node.id)?;
     let voters = leader.members.iter().filter(|member| member.voter);

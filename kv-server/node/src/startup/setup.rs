@@ -16,7 +16,7 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use super::advice::Notice;
 use super::evidence::Evidence;
 use crate::folder::{DataFolder, Standing};
-use crate::server::{Options, ServerConfig};
+use crate::server::ServerConfig;
 
 /// Network and operator of a node, real or simulated.
 pub trait Surroundings: Send + Sync {
@@ -56,10 +56,8 @@ pub struct StartupConfig {
     pub runtime: Runtime,
     /// Network and operator.
     pub surroundings: Arc<dyn Surroundings>,
-    /// The node and its listed members.
+    /// Settings of the node. The inputs of the decision that follow from the socket, the size and the folder are filled in at the start.
     pub server: ServerConfig,
-    /// Further settings. The inputs of the decision that follow from the socket, the size and the folder are filled in at the start.
-    pub options: Options,
     /// Data folder.
     pub folder: DataFolder,
     /// Record of the node's cluster outside that folder, if it keeps one.
@@ -86,23 +84,17 @@ impl StartupConfig {
 
     /// Returns whether a node that only an operator can replace ends, as etcd does, so that its supervisor shows a failure.
     pub(super) fn ends_if_lost(&self) -> bool {
-        self.is_etcd && self.options.size.is_none()
-    }
-
-    /// Returns the addresses of the other listed members.
-    pub(super) fn others(&self) -> Vec<String> {
-        let node = &self.server.node;
-        node.members.iter().filter(|(id, _)| *id != node.id).map(|(_, address)| address.clone()).collect()
+        self.is_etcd && self.server.size.is_none()
     }
 
     /// Returns the addresses at which a cluster with a size has members if it has outgrown this node's setting.
     pub(super) fn unlisted(&self) -> Vec<String> {
-        self.options.size.iter().flat_map(|size| size.further()).collect()
+        self.server.size.iter().flat_map(|size| size.further()).collect()
     }
 
     /// Returns whether the settings let an empty node replace its lost self.
     pub(super) fn replaces_lost(&self) -> bool {
-        self.options.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
+        self.server.size.as_ref().map_or(self.replace_lost || self.rebuild, |size| size.replaces_lost)
     }
 
     pub(super) fn tell_not_rebuilt(&self, obstacle: &str) {

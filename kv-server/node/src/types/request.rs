@@ -1,6 +1,5 @@
 //! Sender of a request from the same process, and the parts of such requests that the UDP protocol lacks.
 
-use std::fs::File;
 use std::future::{Ready, ready};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -98,13 +97,4 @@ impl From<Grant> for Commit {
         let terms = (id != 0).then(|| Terms { lease: Some(id.cast_unsigned()), ..Terms::default() });
         Self { transaction, terms, ..Self::default() }
     }
-}
-
-/// Snapshot in the format of etcd.
-#[derive(Debug)]
-pub struct Snapshot {
-    /// File without a name, at its beginning.
-    pub file: File,
-    /// Revision of the state in it.
-    pub revision: u64,
 }

@@ -1,6 +1,6 @@
 //! Probes of health, and metrics.
 
-use kv_server::port::PortNode;
+use kv_server::server::LocalServer;
 
 use crate::support::cluster::{Cluster, on_cluster};
 use crate::support::wire::{Port, on_leader_of_three, on_port};
@@ -90,7 +90,7 @@ fn a_node_is_alive_while_it_starts_but_not_while_it_hangs() {
     on_cluster(1, 1, async |cluster: Cluster| {
         cluster.leader(&[1]).await;
         // The port has its own runtime, so that it answers while the node is paused.
-        let node = PortNode::new(cluster.clock.clone(), None);
+        let node = LocalServer::new(cluster.clock.clone(), None);
         let port = Port::serve(cluster.clock.clone(), node, cluster.clone(), 0, |_| {});
         assert_eq!(probe(&port, "/livez").await.0, 200);
 

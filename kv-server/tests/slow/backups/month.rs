@@ -49,10 +49,9 @@ async fn pass_night(site: &Site, day: u64) {
     let dawn_ms = cluster.runtime(leader).wall_ms() - DAY.as_millis() as u64 / 2;
     assert!(cluster.server(leader).node().skip_time(DAY).await);
     cluster.crash(leader);
-    cluster.start(leader).await;
+    site.start(leader).await;
     // A simulated machine starts with the right date.
     cluster.world.jump_wall_clock(leader, day as i64 * DAY.as_millis() as i64);
-    site.back_up(leader);
 
     let is_new = async || catalogue_now(site).await.fulls.pop().filter(|full| full.time_ms >= dawn_ms);
     cluster.eventually("a new full backup", is_new).await;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::FalseyValueParser;
 use kv_client::api::{
-    CLUSTER_SIZE_MAX, ChangeError, KvClusterClient, KvError, ResizeRequest, Resized, Role, Roster, Status,
+    CLUSTER_SIZE_MAX, ChangeError, KvError, KvSizeClient, ResizeRequest, Resized, Role, Roster, Status,
 };
 use kv_client::survey::counter;
 use rpc_core::rpc::{CallError, CallOutcome, Code};
@@ -110,7 +110,7 @@ async fn ask_leader(
     let leaders = asked.iter().filter(|node| node.answer.as_ref().is_ok_and(leads));
     let leader = leaders.max_by_key(|node| node.answer.as_ref().ok().map(|status| status.term))?;
     let address = nodes::address(&context.client, &context.runtime, &leader.name, deadline).await.ok()?;
-    let node = KvClusterClient::new(context.remote(address));
+    let node = KvSizeClient::new(context.remote(address));
     Some(node.resize(ResizeRequest { size }).deadline(deadline).once().await)
 }
 

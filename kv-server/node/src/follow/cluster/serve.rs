@@ -18,8 +18,9 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::wire::{Answer, Question};
 use crate::backup::changes::{ChangeCursor, read_keys};
+use crate::follow::propose::propose;
 use crate::follow::source::{Head, LEASES_MAX, PAGE_KEYS_MAX, Pair, SourceError};
-use crate::replica::{proposal, readiness, refusal};
+use crate::replica::{readiness, refusal};
 
 /// Answers a follower.
 pub(crate) async fn serve(
@@ -101,7 +102,7 @@ impl Serving<'_> {
         if follows && relations.old_site.is_some_and(|site| site.cluster == self.follower) {
             let command = Command::Step { epoch: relations.epoch, step: Step::OldSiteSettled };
             // The next question tries again.
-            let _ = proposal::follow(self.node, &command, self.deadline).await;
+            let _ = propose(self.node, &command, self.deadline).await;
         }
         Ok(Answer::Head(Head {
             cluster,
@@ -113,7 +114,7 @@ impl Serving<'_> {
 
     async fn set_fence(&self, is_raised: bool, epoch: u64) -> Result<Answer, SourceError> {
         let command = Command::Fence { follower: self.follower, epoch, is_raised };
-        match proposal::follow(self.node, &command, self.deadline).await.map_err(unavailable)? {
+        match propose(self.node, &command, self.deadline).await.map_err(unavailable)? {
             Outcome::Done => Ok(Answer::Done),
             Outcome::Refused(Objection::WasLifted) => {
                 Err(SourceError::Refused("an operator has lifted the fence".to_owned()))

@@ -11,10 +11,10 @@ use kv_server_machine::record::{KeyVersion, Record};
 use raft_types::{Descent, Lineage, Tip};
 
 use crate::follow::difference::misfit;
+use crate::follow::propose::propose;
 use crate::follow::source::{Head, KeyPage, Source, SourceError};
 use crate::follow::standby::Follow;
 use crate::plant;
-use crate::replica::proposal;
 
 /// Node, source and epoch of an attempt.
 pub(crate) struct Work<'a> {
@@ -78,7 +78,7 @@ impl Work<'_> {
     pub(crate) async fn step(&self, step: Step) -> Result<(), Stop> {
         let deadline = self.follow.runtime.now() + STEP_TIMEOUT;
         let command = Command::Step { epoch: self.epoch, step };
-        match proposal::follow(&self.follow.node, &command, deadline).await.map_err(Stop::Own)? {
+        match propose(&self.follow.node, &command, deadline).await.map_err(Stop::Own)? {
             Outcome::Done => Ok(()),
             Outcome::Diverged(revision) => {
                 Err(Stop::Diverged(format!("the source's revision {revision} does not follow from the copy")))
@@ -91,9 +91,7 @@ impl Work<'_> {
     pub(crate) async fn abort_switch(&self, seen: u64) -> Stop {
         let deadline = self.follow.runtime.now() + STEP_TIMEOUT;
         let command = Command::Order { seen, order: Order::Abort };
-        proposal::follow(&self.follow.node, &command, deadline)
-            .await
-            .map_or_else(Stop::Own, |_| Stop::Superseded)
+        propose(&self.follow.node, &command, deadline).await.map_or_else(Stop::Own, |_| Stop::Superseded)
     }
 
     /// Notes that the last attempt's failure is over.

@@ -30,7 +30,6 @@ use rpc_core::security::{Identity, PublicKey};
 use tokio::sync::Notify;
 
 use super::operation::{Confirmation, Operation};
-use crate::follow::start_if_due;
 use crate::replica::{readiness, refusal};
 use crate::service::{Running, Service};
 use crate::types::Error;
@@ -207,7 +206,7 @@ impl super::AdmissionState {
             Operation::AuthChange(AuthChange::SetKey { name, key }) if key.is_empty() => name,
             _ => return Ok(()),
         };
-        let may_have_certificate = self.guarded_port.get().is_some();
+        let may_have_certificate = self.is_http_guarded;
         if may_have_certificate && !running.requires_users() && running.limits(&Caller::User(name.clone())) {
             let reason = "authentication is off, so a certificate with this user's name would get all rights: run \
                           `kv-client auth enable` first, or revoke the user's roles instead";
@@ -308,7 +307,7 @@ pub(crate) fn put_key(op: &WriteOp) -> Option<Bytes> {
 }
 
 /// Notifies requests of changes of users and roles, and closes the connections of keys that belong to no user any
-/// more, until the node stops. It also notices when the cluster becomes a standby, which saves idle nodes a timer.
+/// more, until the node stops. It also drives the tick of the hook.
 pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, peer: Peer) {
     let runtime = &service.runtime;
     let changed = &service.admission.auth_changed;
@@ -316,7 +315,7 @@ pub(crate) async fn tell_changes(service: Arc<Service>, node: Node<KvMachine>, p
     let mut told = None;
     while runtime.timeout(INTERVAL, node.stopped()).await.is_err() {
         if let Some(running) = service.running() {
-            start_if_due(&running.follow);
+            Arc::clone(&running.hook).tick();
         }
         let revision = |rows: &dyn VersionsRead| auth::settings(rows).map(|settings| settings.revision);
         // The node notices a failed disk by itself.

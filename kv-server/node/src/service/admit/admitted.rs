@@ -73,7 +73,7 @@ impl AdmissionState {
 
 impl Service {
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
-    pub(in crate::service) async fn admit<'a, 'o>(
+    pub(crate) async fn admit<'a, 'o>(
         &'a self,
         origin: impl Into<Origin<'o>>,
         operation: Operation<'_>,
@@ -101,8 +101,7 @@ impl Service {
         let decided = decided.and_then(|(running, access)| {
             self.check_port(origin, &operation)?;
             self.admission.check_limits_stay(running, &operation)?;
-            running.check_standby(&operation)?;
-            running.check_majority(&operation)?;
+            running.hook.admit(&operation)?;
             Ok((running, access))
         });
         let mut decided = match (decided, arrival.load) {
@@ -249,7 +248,7 @@ impl Service {
 
     /// Checks that the UDP port serves the sender of a call.
     pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
-        self.admission.check_sender(ctx, self.running.get(), self.cluster.http_url.get())
+        self.admission.check_sender(ctx, self.running.get(), self.cluster.http_url.as_ref())
     }
 
     /// Checks that the UDP port serves the sender of an authorized request, both before and after it takes effect.
@@ -277,7 +276,7 @@ impl Running {
 /// Admitted request.
 pub(crate) struct Admitted<'a> {
     admission: &'a AdmissionState,
-    pub(in crate::service) running: &'a Running,
+    pub running: &'a Running,
     method: &'static str,
     /// True for a write of keys that has come over UDP.
     is_remote_write: bool,
@@ -287,7 +286,7 @@ pub(crate) struct Admitted<'a> {
     pub(in crate::service) address: SocketAddr,
     pub(in crate::service) access: Access,
     /// Time at which the answer must be sent.
-    pub(in crate::service) deadline: Instant,
+    pub deadline: Instant,
     /// Held until the request is answered.
     pub(in crate::service) permit: Option<Permit<'a>>,
     /// `None` if there is no audit log. It and its end are boxed, because each request is moved with all that it holds.
@@ -303,7 +302,7 @@ struct Serving<'a> {
 
 impl<'a> Admitted<'a> {
     /// Performs the request in its own span, and counts its outcome.
-    pub(in crate::service) fn serve<T, E: From<Error>>(
+    pub(crate) fn serve<T, E: From<Error>>(
         self,
         work: impl Future<Output = Result<T, impl Into<Error>>>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -311,7 +310,7 @@ impl<'a> Admitted<'a> {
     }
 
     /// As [`Admitted::serve`]. `summarize` returns the parts of an answer for the metrics and the audit log.
-    pub(in crate::service) fn serve_as<T, E: From<Error>>(
+    pub(crate) fn serve_as<T, E: From<Error>>(
         self,
         work: impl Future<Output = Result<T, impl Into<Error>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,

@@ -47,12 +47,12 @@ enum Subject {
 impl AdmissionState {
     /// Returns whether there is an audit log.
     pub(crate) fn is_audited(&self) -> bool {
-        self.audit_log.get().is_some()
+        self.audit_log.is_some()
     }
 
     /// Returns the reason why the audit log does not write its events, if there is one.
     pub(crate) fn audit_fault(&self) -> Option<Fault> {
-        self.audit_log.get()?.fault()
+        self.audit_log.as_ref()?.fault()
     }
 
     /// Returns what the audit log may need of a request of `caller`, if that is known, or `None` if there is no audit log.
@@ -63,7 +63,7 @@ impl AdmissionState {
         caller: Option<&Caller>,
         operation: &Operation<'_>,
     ) -> Option<Box<Audited>> {
-        let log = Arc::clone(self.audit_log.get()?);
+        let log = Arc::clone(self.audit_log.as_ref()?);
         let subject = match operation {
             Operation::Write(op) => Subject::Write((*op).clone()),
             Operation::Commit(transaction, _) => Subject::Commit((*transaction).clone()),
@@ -97,7 +97,7 @@ impl AdmissionState {
         request: String,
         reason: String,
     ) {
-        if let Some(log) = self.audit_log.get() {
+        if let Some(log) = self.audit_log.as_ref() {
             let (time_ms, request) = (self.runtime.wall_ms(), request.into());
             log.write(Event { time_ms, address, user, request, effect: Effect::Denied { reason } }).await;
         }

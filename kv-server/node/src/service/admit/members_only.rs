@@ -17,9 +17,11 @@ use rpc_core::security::Identity;
 use super::AdmissionState;
 use super::operation::Operation;
 use super::origin::Origin;
-use crate::follow::cluster::MEMBER_LABEL;
 use crate::service::Running;
 use crate::types::Error;
+
+/// Upper half of the client id of each socket of a node. A UDP port for members only also serves a standby.
+pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
 
 /// Rule by which the UDP port refuses clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,30 +36,11 @@ pub enum MembersOnly {
 }
 
 impl AdmissionState {
-    /// Sets the rule of the UDP port. Only the first call with another rule than the default has an effect.
-    pub(crate) fn set_members_only(&self, rule: MembersOnly) {
-        if rule != MembersOnly::Never {
-            let _ = self.members_only.set(rule);
-        }
-    }
-
-    /// Notes that the HTTP port demands a certificate or a token.
-    pub(crate) fn tell_port_guarded(&self) {
-        // This may be called twice.
-        let _ = self.guarded_port.set(());
-    }
-
-    fn members_only(&self) -> MembersOnly {
-        self.members_only.get().copied().unwrap_or_default()
-    }
-
     /// Returns whether the UDP port refuses clients without a key, as far as this node knows.
     pub(crate) fn refuses_keyless(&self, running: Option<&Running>) -> bool {
-        match self.members_only() {
+        match self.members_only {
             MembersOnly::Never => false,
-            MembersOnly::IfProtected => {
-                self.guarded_port.get().is_some() || running.is_some_and(Running::requires_users)
-            }
+            MembersOnly::IfProtected => self.is_http_guarded || running.is_some_and(Running::requires_users),
             MembersOnly::Always => true,
         }
     }
@@ -74,7 +57,7 @@ impl AdmissionState {
         running: Option<&Running>,
         http_url: Option<&String>,
     ) -> Result<(), KvError> {
-        let is_implied = self.members_only() == MembersOnly::IfProtected;
+        let is_implied = self.members_only == MembersOnly::IfProtected;
         let is_exempt = is_member(ctx) || is_implied && ctx.identity != Identity::None;
         if is_exempt || !self.refuses_keyless(running) {
             return Ok(());
@@ -110,8 +93,7 @@ impl AdmissionState {
 
     /// Checks that the sender of a call is still served once it has turned authentication on.
     pub(super) fn check_enabler(&self, ctx: &Ctx) -> Result<(), KvError> {
-        if self.members_only() != MembersOnly::IfProtected || ctx.identity != Identity::None || is_member(ctx)
-        {
+        if self.members_only != MembersOnly::IfProtected || ctx.identity != Identity::None || is_member(ctx) {
             return Ok(());
         }
         let reason = format!(
@@ -129,7 +111,7 @@ impl AdmissionState {
                  --user NAME for its source",
             ));
         }
-        if self.guarded_port.get().is_some() {
+        if self.is_http_guarded {
             return Err(Error::denied(
                 "clients of this cluster need a certificate or a token, so `follow` needs the cluster's key: make one \
                  with `kv-server keygen`, and set KV_KEY_FILE for all members and for this command",

@@ -19,7 +19,7 @@ const _: () = assert!(kv_client_protocol::api::VALUE_SIZE_MAX <= machine::VALUE_
 
 /// Operation that a caller requests.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Operation<'a> {
+pub enum Operation<'a> {
     OpenSession,
     CloseSession,
     Write(&'a WriteOp),

@@ -12,7 +12,7 @@ use crate::types::{Error, RequestContext};
 
 /// Sender of a request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Origin<'a> {
+pub enum Origin<'a> {
     /// Call over UDP.
     Call(&'a Ctx),
     /// Client of the port, which waits until `deadline`.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use kv_client_protocol::api::{
-    AuthChanged, Branch, ChangeError, Changed, FollowStatus, RosterError, WriteReply,
+    AuthChanged, Branch, ChangeError, Changed, FollowStatus, KvError, RosterError, WriteReply,
 };
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::measure::Histogram;
@@ -142,6 +142,14 @@ pub(crate) fn changed(changed: &AuthChanged) -> Answer<'static> {
         AuthChanged::Refused(_) => None,
     };
     Answer { revision, ..Answer::OK }
+}
+
+/// Separates a refusal from the leader's reasons against a change, as the metrics do.
+pub fn split_refusal<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, KvError> {
+    match result {
+        Err(ChangeError::Refused(error)) => Err(error),
+        result => Ok(result),
+    }
 }
 
 /// Returns the outcome of a change of the members.

@@ -1,7 +1,6 @@
 //! Log of the reads and writes that take longer than a threshold.
 
 use std::mem;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use kv_server_machine::KvMachine;
@@ -12,14 +11,12 @@ use rpc_core::runtime::Instant;
 use super::admission::Load;
 use super::recent::Ended;
 
-const THRESHOLD_DEFAULT: Duration = Duration::from_millis(500);
+pub(crate) const THRESHOLD_DEFAULT: Duration = Duration::from_millis(500);
 /// Minimum time between two lines.
 const PAUSE: Duration = Duration::from_secs(1);
 
-#[derive(Default)]
 pub(crate) struct SlowLog {
-    /// Not set if it is the default.
-    pub(crate) threshold: OnceLock<Duration>,
+    threshold: Duration,
     rate: Mutex<Rate>,
 }
 
@@ -30,6 +27,10 @@ struct Rate {
 }
 
 impl SlowLog {
+    pub(crate) fn new(threshold: Duration) -> Self {
+        Self { threshold, rate: Mutex::default() }
+    }
+
     /// Logs a request that has just ended, if it was slow. `node` is `None` if it was not performed, or has failed.
     pub(crate) fn note(&self, method: &str, code: &str, ended: &Ended<'_>, node: Option<&Node<KvMachine>>) {
         let arrival = ended.arrival;
@@ -59,7 +60,7 @@ impl SlowLog {
 
     /// Decides whether a request that took `time` gets a line. If so, returns the number of slow ones that got none.
     fn admit(&self, time: Duration, now: Instant) -> Option<u64> {
-        if time <= self.threshold.get().copied().unwrap_or(THRESHOLD_DEFAULT) {
+        if time <= self.threshold {
             return None;
         }
 
@@ -80,7 +81,7 @@ mod tests {
     #[test]
     fn only_slow_requests_get_a_line_and_only_one_in_a_second() {
         let at = |ms: u64| Instant::from_nanos(ms * 1_000_000);
-        let log = SlowLog::default();
+        let log = SlowLog::new(THRESHOLD_DEFAULT);
         assert_eq!(log.admit(THRESHOLD_DEFAULT, at(0)), None);
         let lines: Vec<_> = (0..25).filter_map(|n| log.admit(THRESHOLD_DEFAULT * 2, at(n * 100))).collect();
         assert_eq!(lines, [0, 9, 9]);

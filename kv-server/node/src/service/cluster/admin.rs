@@ -55,13 +55,13 @@ pub(crate) fn status(
     counters.extend(running.node.awaited_voters().map(|count| ("awaited_voters".to_owned(), count as u64)));
     let alarm_count = running.raised_alarms().len() as u64;
     counters.extend((alarm_count > 0).then(|| ("alarms".to_owned(), alarm_count)));
-    let plain_url = cluster.http_url.get().filter(|url| url.starts_with("http://"));
+    let plain_url = cluster.http_url.as_ref().filter(|url| url.starts_with("http://"));
     counters.extend(plain_url.map(|_| (survey::HTTP_PLAIN.to_owned(), 1)));
-    counters.extend(running.follow.counters());
+    counters.extend(running.hook.counters());
     counters.push(("auth_enabled".to_owned(), u64::from(running.requires_users())));
     counters.extend(admission.refuses_keyless(Some(running)).then(|| (survey::MEMBERS_ONLY.to_owned(), 1)));
     counters.extend(transport_counters(&running.peer.counters()));
-    counters.extend(cluster.usage.get().and_then(|read| read()).into_iter().flat_map(usage_counters));
+    counters.extend(cluster.usage.and_then(|read| read()).into_iter().flat_map(usage_counters));
     let brief = brief_status(cluster, runtime, running);
     counters.extend(cluster.silences.counters(&brief.members));
     if let Some(faults) = &cluster.faults {

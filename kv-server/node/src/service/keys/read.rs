@@ -24,7 +24,7 @@ use crate::service::Running;
 use crate::service::admit::access;
 
 impl Running {
-    /// Reads keys. Only the reads of a standby go on to [`Follow`](crate::follow::Follow).
+    /// Reads keys. Only the reads of a standby go on to the [hook](crate::service::hook).
     ///
     /// # Errors
     /// Fails as a read of the node does, or because a standby cannot answer.
@@ -41,7 +41,7 @@ impl Running {
         match value {
             Some(value) => Ok(Read { value, revision, age }),
             // Boxed because it is large, and few clusters need it.
-            None => Box::pin(self.follow.read_on_standby(consistency, deadline, &read)).await,
+            None => Box::pin(self.read_on_standby(consistency, deadline, &read)).await,
         }
     }
 

@@ -14,8 +14,8 @@ use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 
 use super::limits::Space;
-use crate::service::Running;
 use crate::service::admit::access;
+use crate::service::{Running, hook};
 
 impl Space<'_> {
     /// Returns the quotas that enclose a prefix or lie within it, if the client may read their keys.
@@ -70,7 +70,7 @@ pub(in crate::service) async fn count(
             running.node.walk_space(&prefix, &from, revision, &mut |row, space| ranking.add(row, space));
         next = walked.map_err(|gone| KvError::Compacted { after: gone.begin })?;
         // A standby may have begun to replace its keys.
-        running.follow.check_readable()?;
+        hook::check_readable(&running.node)?;
         tokio::task::yield_now().await;
     }
     Ok(ranking.finish(revision))

@@ -1,7 +1,7 @@
 //! etcd's quota for the whole store, and the alarm that it raises.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use kv_client_protocol::api::KvError;
 use kv_server_machine::alarms::{Alarm, Change, Kind};
@@ -18,7 +18,7 @@ use crate::service::admit::access;
 /// Limit of the size of all keys and values.
 #[derive(Default)]
 pub(crate) struct Quota {
-    size_max: OnceLock<u64>,
+    size_max: Option<u64>,
     /// Copy of [`alarms::Alarms::has_fitted`], once that is true.
     has_fitted: AtomicBool,
     has_warned: AtomicBool,
@@ -26,12 +26,12 @@ pub(crate) struct Quota {
 }
 
 impl Quota {
-    pub(crate) fn set(&self, size_max: u64) {
-        let _ = self.size_max.set(size_max);
+    pub(crate) fn new(size_max: Option<u64>) -> Self {
+        Self { size_max, ..Self::default() }
     }
 
     pub(crate) fn size_max(&self) -> Option<u64> {
-        self.size_max.get().copied()
+        self.size_max
     }
 
     pub(crate) fn usage(&self, node: &Node<KvMachine>) -> Usage {

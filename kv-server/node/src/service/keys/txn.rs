@@ -32,7 +32,7 @@ use crate::service::admit::admission::Load;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests::Answer;
-use crate::service::{Running, Service, answer_by};
+use crate::service::{Running, Service, answer_by, hook};
 use crate::types::Error;
 use crate::types::answers::{Reader, Reservation};
 use crate::types::txn::{Branch, Done, Listing, Performed, Rest, TxnError};
@@ -157,7 +157,7 @@ impl KeysState {
         deadline: Instant,
     ) -> Result<Settled, Error> {
         // A new copy that begins after this ends the pin of the reading.
-        running.follow.check_readable()?;
+        hook::check_readable(&running.node)?;
         let reading = Reading::begin(&running.node, &self.readings, txn);
         let revision = reading.newest();
         let outcome = Outcome { seen: revision, revision, path: None };

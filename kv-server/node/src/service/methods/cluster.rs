@@ -1,9 +1,9 @@
 //! Methods for members, sessions, alarms and snapshots.
 
 use kv_client_protocol::api::{
-    ChangeError, Changed, EndSessions, JoinReply, JoinRequest, KvCluster, KvError, Learners, MemberChange,
-    ResizeRequest, Resized, Roster, RosterChange, RosterError, SESSIONS_LISTED_MAX, SessionTable,
-    SessionsEnded, SessionsRequest, SnapshotBytes, SnapshotOffer, SnapshotPart,
+    ChangeError, Changed, EndSessions, KvCluster, KvError, Learners, MemberChange, Roster, RosterChange,
+    RosterError, SESSIONS_LISTED_MAX, SessionTable, SessionsEnded, SessionsRequest, SnapshotBytes,
+    SnapshotOffer, SnapshotPart,
 };
 use kv_server_machine::alarms::Raised;
 use raft_node::host::Export;
@@ -15,12 +15,9 @@ use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests;
 use crate::service::cluster::http::ELECTION_TIME;
-use crate::service::cluster::size::Leader;
 use crate::service::cluster::{admin, alarms, roster};
 use crate::service::keys::sessions;
 use crate::service::{Service, answer_by};
-use crate::size::plan;
-use crate::size::plan::Admission;
 use crate::types::Error;
 
 impl KvCluster for Service {
@@ -44,33 +41,6 @@ impl KvCluster for Service {
     async fn roster_change(&self, ctx: Ctx, change: RosterChange) -> Result<Changed, RosterError> {
         let changed = self.change_roster_for((&ctx).into(), change).await;
         changed.unwrap_or_else(|error| Err(KvError::from(error).into()))
-    }
-
-    async fn resize(&self, ctx: Ctx, request: ResizeRequest) -> Result<Resized, ChangeError> {
-        let action = AdminAction::Resize { size: request.size };
-        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            let leader = Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?;
-            split(leader.resize(request.size).await)
-        };
-        admitted.serve_as::<_, KvError>(work, requests::members_changed).await?
-    }
-
-    async fn take_place(&self, ctx: Ctx, request: JoinRequest) -> Result<JoinReply, ChangeError> {
-        self.check_sender(&ctx)?;
-        let running = self.running.wait().await;
-        let deadline = answer_by(self.runtime.now(), ctx.deadline);
-        let leader = Leader::of(&self.cluster.sizing, &self.runtime, running, deadline)?;
-        // A node beyond the size asks every second. That is no change, for the audit log or the metrics.
-        if let Admission::Answer(reply) = plan::admission(&leader.view(), &request) {
-            return Ok(reply);
-        }
-        let action = AdminAction::Join { number: request.number };
-        let admitted = self.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
-        admitted
-            .serve_as::<_, KvError>(async { split(leader.admit(&request).await) }, requests::members_changed)
-            .await?
     }
 
     async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError> {
@@ -108,12 +78,7 @@ impl Service {
         let admitted =
             self.admit(origin, Operation::MemberChange(&AdminAction::Members(change.clone()))).await?;
         let (running, deadline) = (admitted.running, admitted.deadline);
-        let work = async {
-            match admin::member_change(running, change, deadline).await {
-                Err(ChangeError::Refused(error)) => Err(error),
-                changed => Ok(changed),
-            }
-        };
+        let work = async { requests::split_refusal(admin::member_change(running, change, deadline).await) };
         admitted.serve_as(work, requests::members_changed).await
     }
 
@@ -166,13 +131,5 @@ impl Service {
         // If the quorum is lost meanwhile, the next attempt must still find time.
         let deadline = deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
         admitted.serve(whole::only_whole(node, node.export(deadline))).await
-    }
-}
-
-/// Separates a refusal from the leader's reasons against a change, as the metrics do.
-fn split<T>(result: Result<T, ChangeError>) -> Result<Result<T, ChangeError>, KvError> {
-    match result {
-        Err(ChangeError::Refused(error)) => Err(error),
-        result => Ok(result),
     }
 }

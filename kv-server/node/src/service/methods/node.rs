@@ -38,7 +38,7 @@ impl KvNode for Service {
     async fn http_address(&self, _ctx: Ctx) -> Result<HttpAddress, Never> {
         // The URL is known when the node runs.
         self.running.wait().await;
-        Ok(HttpAddress { url: self.cluster.http_url.get().cloned() })
+        Ok(HttpAddress { url: self.cluster.http_url.clone() })
     }
 
     // This method and the next need no right and no quorum: the caller has proved a key, and learns no secret but that of all users.

@@ -17,7 +17,7 @@ use raft_node::outcome::{Consistency, Read};
 use rpc_core::runtime::{Instant, Runtime};
 
 use super::passwords::Checked;
-use super::tokens::{Signer, TokenTtl};
+use super::tokens::Signer;
 use super::{Logins, UsersState, passwords};
 use crate::replica::{proposal, refusal};
 use crate::service::Running;
@@ -96,7 +96,7 @@ impl Logins<'_> {
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
         let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;
-        let token = signer.token(&name, user.since, self.users.token_ttl().end_s(self.runtime.wall_ms()));
+        let token = signer.token(&name, user.since, self.users.token_ttl.end_s(self.runtime.wall_ms()));
         if needs_rehash && let Err(error) = self.rehash(running, name, user.since, password, deadline).await {
             // A later login tries again.
             tracing::debug!(%error, "the imported hash of a password was not replaced");
@@ -156,10 +156,6 @@ impl UsersState {
                 AuthCommand::RevokePermission(role, from_first(keys))
             }
         })
-    }
-
-    pub(crate) fn token_ttl(&self) -> TokenTtl {
-        self.token_ttl.get().copied().unwrap_or_default()
     }
 }
 

@@ -123,7 +123,7 @@ impl Logins<'_> {
         // Before the look, which holds a lock.
         let cluster = running.node.cluster();
         let wall_ms = self.runtime.wall_ms();
-        let ttl = self.users.token_ttl();
+        let ttl = self.users.token_ttl;
         let meaning = running.node.look(|rows, _| meaning(rows, cluster, token, ttl, wall_ms));
         match meaning.map_err(Error::disk)? {
             Meaning::NotNeeded => Ok(Caller::Anyone.into()),

@@ -20,12 +20,12 @@ use tokio::sync::{mpsc, oneshot};
 use super::subscriptions::Subscriber;
 use super::watch_budget::{Slots, WatchBudget};
 use super::{Watches, WatchesState};
-use crate::service::Running;
 use crate::service::admit::admission::Client;
 use crate::service::admit::admitted::Admitted;
 use crate::service::admit::labels::Sender;
 use crate::service::admit::origin::Origin;
 use crate::service::keys::read::reach;
+use crate::service::{Running, hook};
 use crate::types::Error;
 use crate::types::watch::{Position, Selection, Update};
 
@@ -145,7 +145,7 @@ impl Watches<'_> {
             () = self.hub().leaderless.notified() => return Err(KvError::NoQuorum),
         };
 
-        running.follow.check_readable()?;
+        hook::check_readable(&running.node)?;
         // A node that is cut off must not report forever that there are no changes.
         if !running.node.hears_leader() {
             return Err(KvError::NoQuorum);

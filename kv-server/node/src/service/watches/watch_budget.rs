@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn each_greedy_client_leaves_room_and_returns_its_slots() {
-        let budget = WatchBudget::new(&Arc::default());
+        let budget = WatchBudget::new(&Arc::new(MemoryBudget::new(None)));
         let fill = |user| Vec::from_iter(std::iter::from_fn(|| budget.take(Client::User(user), 1, 0)));
         let held = [1, 2, 3].map(fill);
         assert_eq!(held.each_ref().map(Vec::len), [57_344, 7_168, 896]);

@@ -15,8 +15,7 @@ use std::time::Duration;
 use kv_client::{Client, SystemNames};
 use kv_http::{Address, UnixAddress};
 use kv_server::folder::real::usage;
-use kv_server::port::{PortNode, Process};
-use kv_server::server::Server;
+use kv_server::server::{LocalServer, Process, Server};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::endpoint;
 use rpc_core::peer::Peer;
@@ -40,7 +39,7 @@ pub(crate) struct HttpPort {
     url: Option<String>,
     /// Clients need a certificate or a token.
     is_guarded: bool,
-    node: PortNode,
+    node: LocalServer,
     /// Runtime of the workers.
     runtime: Runtime,
 }
@@ -67,7 +66,7 @@ impl HttpPort {
         }
         let client = client(runtime.clone(), listen, security).map_err(failed)?;
         let node =
-            PortNode::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
+            LocalServer::new(runtime.clone(), Some(Box::new(ThisProcess { data, client: client.clone() })));
         let lender = node.clone();
         config.settle_memory = Some(Arc::new(move |size| lender.settle_memory(size)));
         let tls = config.tls.clone();
@@ -144,7 +143,7 @@ impl Process for ThisProcess {
         usage(&self.data).ok()
     }
 
-    fn folder(&self) -> PathBuf {
+    fn data_dir(&self) -> PathBuf {
         self.data.clone()
     }
 

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::folder::{Force, Plan, Standing};
-use kv_server::server::{Options, Server, TokenTtl};
+use kv_server::memory::Shares;
+use kv_server::server::{Server, ServerConfig, ServiceConfig, TokenTtl};
 use kv_server::startup::{AfterDamage, End, Evidence, StartupConfig};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
@@ -160,16 +161,18 @@ async fn run_node(
         keys.follow(&runtime).map_err(|error| Exit::Fatal(format!("no signal handlers: {error}")))?;
     }
     let audit_file = config.audit_file.take().map(|path| AuditFile::open(&runtime, path)).transpose()?;
-    let options = Options {
-        token_ttl: launch.token_ttl,
+    let service = ServiceConfig {
+        token_ttl: launch.token_ttl.unwrap_or_default(),
         quota: launch.quota,
         audit: audit_file.clone().map(|file| file as _),
         workers: Some(workers),
+        ..service_config(&config, http.as_ref())
+    };
+    let server = ServerConfig {
         backups: config.backup.take().map(|backup| backups::options(&runtime, backup)),
-        ..options_of(&runtime, &config, &console, http.as_ref())
+        ..server_config(&runtime, &config, service, &console)
     };
     let RunConfig {
-        server,
         listen,
         no_udp_batching,
         data,
@@ -185,7 +188,6 @@ async fn run_node(
         runtime: runtime.clone(),
         surroundings: console.clone(),
         server,
-        options,
         folder: data_folder::at(&data),
         evidence: evidence_dir.map(|directory| Evidence::new(&directory, id, &data)),
         standing,
@@ -199,7 +201,7 @@ async fn run_node(
     }
     drop(launch.reserved);
     let answer_during_repair = async {
-        startup.options.repairing.notified().await;
+        startup.server.repairing.notified().await;
         if let Some(port) = &mut peer_port {
             port.answer();
         }
@@ -263,13 +265,32 @@ async fn run_node(
     Ok(())
 }
 
-fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Option<&HttpPort>) -> Options {
-    let http_url = http.and_then(HttpPort::url);
+fn service_config(config: &RunConfig, http: Option<&HttpPort>) -> ServiceConfig {
+    let defaults = ServiceConfig::default();
+    ServiceConfig {
+        members_only: config.members_only,
+        is_http_guarded: http.is_some_and(HttpPort::is_guarded),
+        http_url: http.and_then(HttpPort::url),
+        slow_request: config.slow_request.unwrap_or(defaults.slow_request),
+        prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
+        memory: config.memory.map(Shares::of),
+        usage: Some(Usage::of_this_process),
+        ..defaults
+    }
+}
+
+fn server_config(
+    runtime: &Runtime,
+    config: &RunConfig,
+    service: ServiceConfig,
+    console: &Console,
+) -> ServerConfig {
     let mut profile = config.profile.clone();
     if profile.client_urls.is_empty() {
-        profile.client_urls.extend(http_url.clone());
+        profile.client_urls.extend(service.http_url.clone());
     }
-    Options {
+    ServerConfig {
+        service,
         startup: StartupSettings {
             // etcd's default means the same as no token.
             token: config.cluster_token.clone().filter(|token| token != "etcd-cluster"),
@@ -281,19 +302,12 @@ fn options_of(runtime: &Runtime, config: &RunConfig, console: &Console, http: Op
         level_max: config.format_level_max,
         size: config.size.clone(),
         profile: Some(profile),
-        members_only: config.members_only,
-        is_port_guarded: http.is_some_and(HttpPort::is_guarded),
-        http_url,
-        memory: config.memory,
         system_memory: kv_client::memory::available(),
-        prefix_quotas: config.quota_file.as_ref().map(|file| file.quotas.clone()).unwrap_or_default(),
-        slow_request: config.slow_request,
         scrub_interval: config.scrub_interval,
         history_size_max: config.history.size_max,
         history_age_ms_max: config.history.age_ms_max,
         sources: Some(Arc::new(Machine { runtime: runtime.clone(), folder: config.data.clone() })),
-        usage: Some(Usage::of_this_process),
-        ..Options::default()
+        ..config.server.clone()
     }
 }
 
@@ -402,7 +416,11 @@ const FORCE_CONFIRMED: &str = "_KV_FORCE_CONFIRMED";
 
 /// Opens the data folder. Waits while there is too little space to open it safely.
 async fn open_disk(startup: &StartupConfig, folder: &Path) -> Result<Disk, Exit> {
-    let journal_size_max = startup.options.memory.map_or(u64::MAX, kv_server::memory::journal_file_size);
+    let journal_size_max = startup
+        .server
+        .service
+        .memory
+        .map_or(u64::MAX, |shares| kv_server::memory::journal_file_size(shares.whole));
     let mut is_logged = false;
     loop {
         match disk::real::open_within(folder, journal_size_max) {

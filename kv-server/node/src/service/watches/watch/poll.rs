@@ -10,9 +10,9 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use crate::service::admit::admission::Client;
 use crate::service::admit::labels::Sender;
-use crate::service::aside;
 use crate::service::watches::Watches;
 use crate::service::watches::subscriptions::{Changed, Source, Subscriber};
+use crate::service::{aside, hook};
 use crate::types::Error;
 use crate::types::watch::{Page, Position, Selection, Update};
 
@@ -63,7 +63,7 @@ impl LongPoll<'_> {
         let Watches { running, runtime, workers, admission, .. } = self.watches;
         let Planned { pages, next } = self.plan().await?;
         let Some((source, pages)) = pages else {
-            running.follow.check_readable()?;
+            hook::check_readable(&running.node)?;
             // A node that is cut off must not report forever that there are no changes.
             if !running.node.hears_leader() {
                 return Err(KvError::NoQuorum.into());

@@ -1,26 +1,27 @@
-//! State of the backups, and keys as they were at a time or revision: from the history, or else from the backups.
+//! Keys as they were at a time or revision: from the history, or else from the backups.
 
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
     KeyRange, KvError, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
+use kv_server_machine::follow::Relations;
 use kv_server_machine::keys::PLAIN_SIZE_FULL;
 use kv_server_machine::{KvMachine, compaction, follow, keys};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
 
-use crate::backup::{Backups, Question};
+use super::Backups;
+use super::lookup::Question;
 use crate::service::Running;
 
-pub(in crate::service) async fn read_past(
+pub(crate) async fn read_past(
     runtime: &Runtime,
-    backups: &OnceLock<Arc<Backups>>,
+    backups: Option<&Backups>,
     running: &Running,
     request: PastRequest,
     keys: &KeyRange,
@@ -44,7 +45,7 @@ pub(in crate::service) async fn read_past(
     }
     let oldest = node.look(|rows, _| compaction::oldest(rows)).map_err(disk)?;
     let history = format!("the history begins at revision {oldest}");
-    let Some(backups) = backups.get() else {
+    let Some(backups) = backups else {
         return Ok(PastReply::Unreachable(format!("{history}, and this node has no backup_to")));
     };
     let compacted = running.compacted();
@@ -55,7 +56,7 @@ pub(in crate::service) async fn read_past(
     if revision.is_some_and(|revision| revision < compacted) {
         return Ok(hidden());
     }
-    let question = Question { request, oldest, replaced_at: running.follow.relations().replaced_at };
+    let question = Question { request, oldest, replaced_at: relations(running).replaced_at };
     Ok(match backups.lookups.page(&question, deadline.min(runtime.now() + WAIT_MAX)).await {
         PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
         // Only the backups knew the revision of this time.
@@ -66,8 +67,8 @@ pub(in crate::service) async fn read_past(
 
 /// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which
 /// can be hours after that of their write.
-pub(in crate::service) fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
-    let (PastReply::Page(page), Some(switched)) = (&reply, running.follow.relations().switched) else {
+pub(crate) fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
+    let (PastReply::Page(page), Some(switched)) = (&reply, relations(running).switched) else {
         return reply;
     };
     if page.revision >= switched.revision {
@@ -82,6 +83,11 @@ pub(in crate::service) fn unless_copied(running: &Running, reply: PastReply) -> 
         reason.push_str(&format!("; the last one that had arrived at that time is {}", page.revision));
     }
     PastReply::Unreachable(reason)
+}
+
+fn relations(running: &Running) -> Relations {
+    // The node notices a failed disk by itself.
+    running.node.look(|rows, _| Relations::read(rows)).unwrap_or_default()
 }
 
 /// Returns a page of the keys at a revision, or `None` if it is not in the history.

@@ -1,6 +1,5 @@
 //! Requests about the size of the cluster, on its leader. [`crate::size`] describes the whole.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use kv_client_protocol::api::{
@@ -17,16 +16,21 @@ use crate::size::Pattern;
 use crate::size::plan::{self, Admission, Resize, View};
 
 /// State of the service for the size.
-#[derive(Default)]
 pub(crate) struct Sizing {
-    /// Not set if the node's settings list the members.
-    pub(crate) pattern: OnceLock<Pattern>,
+    /// `None` if the node's settings list the members.
+    pattern: Option<Pattern>,
     /// Locked from a decision until its changes are made, so that no node is added behind a resize.
     turn: Mutex<()>,
 }
 
+impl Sizing {
+    pub(crate) fn new(pattern: Option<Pattern>) -> Self {
+        Self { pattern, turn: Mutex::new(()) }
+    }
+}
+
 /// One request on the leader.
-pub(in crate::service) struct Leader<'a> {
+pub(crate) struct Leader<'a> {
     sizing: &'a Sizing,
     runtime: &'a Runtime,
     running: &'a Running,
@@ -35,7 +39,7 @@ pub(in crate::service) struct Leader<'a> {
 }
 
 impl<'a> Leader<'a> {
-    pub(in crate::service) fn of(
+    pub(crate) fn of(
         sizing: &'a Sizing,
         runtime: &'a Runtime,
         running: &'a Running,
@@ -44,13 +48,13 @@ impl<'a> Leader<'a> {
         if running.node.status().role != Role::Leader {
             return Err(KvError::NotLeader { leader: running.other_leader() });
         }
-        let pattern = sizing.pattern.get().ok_or_else(|| KvError::Denied {
+        let pattern = sizing.pattern.as_ref().ok_or_else(|| KvError::Denied {
             reason: "the leader was not started with --size and a pattern in --members".to_owned(),
         })?;
         Ok(Self { sizing, runtime, running, pattern, deadline })
     }
 
-    pub(in crate::service) async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
+    pub(crate) async fn admit(&self, request: &JoinRequest) -> Result<JoinReply, ChangeError> {
         // Nodes do not queue here, so a resize waits for one of them at most.
         let Ok(_turn) = self.sizing.turn.try_lock() else {
             return Err(KvError::Busy { retry_after_ms: refusal::RETRY_AFTER_MS }.into());
@@ -71,7 +75,7 @@ impl<'a> Leader<'a> {
         Ok(JoinReply::Member)
     }
 
-    pub(in crate::service) async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
+    pub(crate) async fn resize(&self, size: u64) -> Result<Resized, ChangeError> {
         if !(1..=CLUSTER_SIZE_MAX).contains(&size) {
             let reason = format!("the size must be from 1 to {CLUSTER_SIZE_MAX}");
             return Err(KvError::Denied { reason }.into());
@@ -151,7 +155,7 @@ impl<'a> Leader<'a> {
         None
     }
 
-    pub(in crate::service) fn view(&self) -> View {
+    pub(crate) fn view(&self) -> View {
         let status = self.running.node.status();
         let roster = self.running.node.roster();
         let member = |member: &MemberStatus| {

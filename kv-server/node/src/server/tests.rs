@@ -14,14 +14,14 @@ use kv_client_requests::{Client, CommitOutcome};
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;
+use rpc_core::driver::usage::Usage;
 use rpc_core::peer::Peer;
 use rpc_core::security::{KeySet, Security, SharedKey};
 use rpc_core::sim::{OBSERVER, World};
 
 use super::*;
 use crate::backup::Schedule;
-use crate::memory::MEMORY_MIN;
-use crate::server::{Options, ServerConfig};
+use crate::memory::{MEMORY_MIN, Shares};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -56,21 +56,28 @@ fn small() -> Shares {
 }
 
 fn on_node<F: Future<Output = ()> + Send + 'static>(shares: Shares, test: impl FnOnce(Site) -> F) {
+    on_node_with(shares, None, test);
+}
+
+fn on_node_with<F: Future<Output = ()> + Send + 'static>(
+    shares: Shares,
+    backups: Option<BackupOptions>,
+    test: impl FnOnce(Site) -> F,
+) {
     let world = World::new(1);
     let runtime = world.start(1);
     let disk = SimDisk::new(world.fork_random(), SimDiskOptions::default()).open(&runtime);
-    let socket = Box::new(world.bind(1, address(1)));
-    let config =
+    let socket = world.bind(1, address(1));
+    let mut config =
         ServerConfig::new(NodeConfig::new(1, vec![(1, address(1).to_string())]), Security::insecure());
-    let mut options = Options::default();
-    options.startup.memory = shares.of_state(None);
-    let starting = runtime
-        .spawn("start", Server::start_on(runtime.clone(), disk, socket, config, Arc::new(Literal), options));
+    config.backups = backups;
+    config.service.memory = Some(shares);
+    config.service.usage = Some(|| Some(Usage { memory: RESIDENT.get(), ..Usage::default() }));
+    RESIDENT.set(0);
+    let starting =
+        runtime.spawn("start", Server::start(runtime.clone(), disk, socket, config, Arc::new(Literal)));
     let server = world.run(starting).unwrap().unwrap();
 
-    RESIDENT.set(0);
-    server.service.memory.divide(shares);
-    server.keep_budget(shares, Some(|| Some(Usage { memory: RESIDENT.get(), ..Usage::default() })));
     let peer = peer_at(&world, 2);
     let client = client_of(&world, &peer);
     let clock = world.observer();
@@ -170,16 +177,21 @@ fn the_real_use_stops_growth_that_the_charges_would_allow() {
 
 #[test]
 fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
-    on_node(Shares { clients: 20 << 20, ..small() }, async |site| {
+    let keys = Keys::new(&KeySet::one(SharedKey::new([1; 32])));
+    let backups = BackupOptions {
+        target: Arc::new(Memory::default()),
+        keys,
+        schedule: Schedule::default(),
+        keep: Keep::default(),
+    };
+    on_node_with(Shares { clients: 20 << 20, ..small() }, Some(backups), async |site| {
         site.fill(0..).await;
         RESIDENT.set(MEMORY_MIN);
         site.pass(1).await;
         let port_room = site.server.service.memory.settle_with_port(0);
 
-        let keys = Keys::new(&KeySet::one(SharedKey::new([1; 32])));
-        let backups =
-            site.server.back_up(Arc::new(Memory::default()), keys, Schedule::default(), Keep::default());
-        site.server.runtime.spawn("backups", Arc::clone(&backups).run());
+        let backups = site.server.backups().unwrap();
+        site.server.runtime.spawn("backups", Arc::clone(backups).run());
         site.pass(5).await;
         site.write(0).await.unwrap();
         site.pass(5).await;

@@ -15,8 +15,8 @@ use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Runtime;
 
-use super::Server;
 use crate::audit::{AuditLog, Record, Removal, RemovedKey};
+use crate::service::Service;
 use crate::service::keys::read;
 
 /// Time between two looks at the history.
@@ -28,12 +28,11 @@ const BATCH_COUNT: usize = 64;
 /// Time for which the report continues after the node has stopped.
 const FINISH_TIME: Duration = Duration::from_secs(2);
 
-impl Server {
+impl Service {
     /// Reports the keys that are removed from now on, until the node has stopped.
-    pub(super) fn report_removals(&self, log: Arc<dyn AuditLog>) {
-        let runtime = self.service.workers.runtime();
-        let reporter =
-            Reporter { runtime: runtime.clone(), node: self.node.clone(), reported: self.node.pin(), log };
+    pub(super) fn report_removals(&self, node: &Node<KvMachine>, log: Arc<dyn AuditLog>) {
+        let runtime = self.workers.runtime();
+        let reporter = Reporter { runtime: runtime.clone(), node: node.clone(), reported: node.pin(), log };
         let finished = Arc::clone(&self.removals_reported);
         runtime.spawn("removed keys", async move {
             reporter.run().await;
@@ -42,8 +41,8 @@ impl Server {
     }
 
     /// Waits until a node that has stopped has reported its last removals, or a gap in their place.
-    pub(super) async fn finish_removals(&self) {
-        if self.service.admission.is_audited() {
+    pub(crate) async fn finish_removals(&self) {
+        if self.admission.is_audited() {
             // A blocked log must not keep the process alive.
             let _ = self.runtime.timeout(FINISH_TIME + INTERVAL, self.removals_reported.wait()).await;
         }
