@@ -42,11 +42,11 @@ fn bugs() -> Vec<Bug> {
     ]
     .concat();
     let of_server = [
-        &kv_server::plant::BUGS[..],
-        &kv_server::plant::SWITCH_BUGS,
-        &kv_server::plant::QUOTA_BUGS,
-        kv_server::plant::COUNTER_BUGS,
-        &kv_server::plant::accident_bugs(),
+        &kv_server_cluster::plant::BUGS[..],
+        &kv_server_cluster::plant::SWITCH_BUGS,
+        &kv_server_cluster::plant::QUOTA_BUGS,
+        kv_server_cluster::plant::COUNTER_BUGS,
+        &kv_server_cluster::plant::accident_bugs(),
     ]
     .concat();
     [
@@ -151,11 +151,11 @@ fn workload_for(bug: &Bug) -> Option<&'static str> {
             Some("transfer")
         }
         _ if kv_client::plant::CLONE_BUGS.contains(bug) => Some("clone"),
-        _ if kv_server::plant::BUGS.contains(bug) => Some("grpc"),
-        _ if kv_server::plant::COUNTER_BUGS.contains(bug) => Some("increment"),
-        _ if kv_server::plant::QUOTA_BUGS.contains(bug) => Some("quota"),
-        _ if kv_server::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
-        _ if kv_server::plant::accident_bugs().contains(bug) => Some("operator"),
+        _ if kv_server_cluster::plant::BUGS.contains(bug) => Some("grpc"),
+        _ if kv_server_cluster::plant::COUNTER_BUGS.contains(bug) => Some("increment"),
+        _ if kv_server_cluster::plant::QUOTA_BUGS.contains(bug) => Some("quota"),
+        _ if kv_server_cluster::plant::SWITCH_BUGS.contains(bug) => Some("switch"),
+        _ if kv_server_cluster::plant::accident_bugs().contains(bug) => Some("operator"),
         _ if raft_node::plant::LIFECYCLE_BUGS.contains(bug) => Some("operator"),
         _ if raft_node::plant::HEALTH_BUGS.contains(bug) => Some("health"),
         _ if raft_node::plant::DAMAGE_BUGS.contains(bug) => Some("rot"),

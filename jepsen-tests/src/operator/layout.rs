@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv_server::backup::Schedule;
-use kv_server::size::{Pattern, SizeConfig};
+use kv_server_cluster::backup::Schedule;
+use kv_server_cluster::size::{Pattern, SizeConfig};
 use raft_node::NodeConfig;
 use raft_node::offline::Founder;
 use rpc_core::random::SeededRandom;

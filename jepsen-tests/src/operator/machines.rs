@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use kv_backup::Keep;
 use kv_client::Client;
-use kv_server::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
 use kv_server::server::{BackupOptions, Server, ServerConfig};
-use kv_server::startup::{End, Notice, StartupConfig, Surroundings};
+use kv_server_cluster::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
+use kv_server_cluster::startup::{End, Notice, StartupConfig, Surroundings};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::startup::{Source, StartupSettings};
 use raft_node::{NodeConfig, Profile, offline};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_client::api::MemberChange;
-use kv_server::folder::Refusal;
-use kv_server::folder::names::{MARK_RECORD, MEMBER};
-use kv_server::startup::Advice;
+use kv_server_cluster::folder::Refusal;
+use kv_server_cluster::folder::names::{MARK_RECORD, MEMBER};
+use kv_server_cluster::startup::Advice;
 use raft_node::startup::Obstacle;
 use raft_node::status::Role;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use kv_client::Client;
 use kv_client::api::{KvSizeClient, MemberChange, ResizeRequest};
-use kv_server::folder::{FolderError, Refusal, Volume, names};
 use kv_server::offline;
 use kv_server::server::Server;
+use kv_server_cluster::folder::{FolderError, Refusal, Volume, names};
 use raft_node::disk::Disk;
 use raft_node::offline::{SnapshotStream, ancestry, describe_restore};
 use raft_node::startup::Source;

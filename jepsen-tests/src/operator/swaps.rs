@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use kv_server::folder::names::FENCE;
-use kv_server::folder::{Volume, WayBack};
-use kv_server::startup::Advice;
+use kv_server_cluster::folder::names::FENCE;
+use kv_server_cluster::folder::{Volume, WayBack};
+use kv_server_cluster::startup::Advice;
 
 use super::copies::stop_all;
 use super::layout::SPARE;

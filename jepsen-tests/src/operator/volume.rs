@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_server::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
-use kv_server::folder::{DataFolder, DiskSpace, Volume};
 use kv_server::offline;
+use kv_server_cluster::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
+use kv_server_cluster::folder::{DataFolder, DiskSpace, Volume};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-use kv_server::folder::Orders;
 use kv_server::server::{Server, ServerConfig, StartError};
-use kv_server::startup::{AfterDamage, End, Notice, StartupConfig, Surroundings};
+use kv_server_cluster::folder::Orders;
+use kv_server_cluster::startup::{AfterDamage, End, Notice, StartupConfig, Surroundings};
 use parking_lot::Mutex;
 use raft_node::NodeConfig;
 use raft_node::offline::Founder;

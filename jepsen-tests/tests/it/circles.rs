@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 24] = [
+const CRATES: [&str; 25] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -32,6 +32,7 @@ const CRATES: [&str; 24] = [
     "kv-client/benches/peers/src/bin/grpc",
     "kv-server/machine/src",
     "kv-server/node/src",
+    "kv-server/cluster/src",
     "kv-server/src/bin/kv-server",
     "kv-server/backup/src",
     "kv-server/etcd-file/src",

@@ -21,6 +21,7 @@ fn sources() -> Vec<(PathBuf, String)> {
         "kv-server",
         "raft-node/types",
         "kv-server/backup",
+        "kv-server/cluster",
         "kv-server/etcd-file",
         "kv-server/http",
         "kv-server/machine",
@@ -173,6 +174,7 @@ fn no_manifest_plants_a_bug() {
         "kv-client/requests",
         "kv-server",
         "kv-server/backup",
+        "kv-server/cluster",
         "kv-server/http",
         "kv-server/machine",
         "kv-server/node",
@@ -223,11 +225,11 @@ fn every_bug_that_can_be_planted_is_listed_and_has_its_line() {
         raft_node::plant::WITNESS_BUGS.len(),
         kv_client::plant::BUGS.len(),
         kv_client::plant::CLONE_BUGS.len(),
-        kv_server::plant::BUGS.len(),
-        kv_server::plant::COUNTER_BUGS.len(),
-        kv_server::plant::QUOTA_BUGS.len(),
-        kv_server::plant::SWITCH_BUGS.len(),
-        kv_server::plant::accident_bugs().len(),
+        kv_server_cluster::plant::BUGS.len(),
+        kv_server_cluster::plant::COUNTER_BUGS.len(),
+        kv_server_cluster::plant::QUOTA_BUGS.len(),
+        kv_server_cluster::plant::SWITCH_BUGS.len(),
+        kv_server_cluster::plant::accident_bugs().len(),
     ];
     assert_eq!(count, lists.iter().sum::<usize>(), "bugs, and those that are listed");
 }

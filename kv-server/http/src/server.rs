@@ -23,7 +23,7 @@ use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
-use kv_server_node::server::LocalServer;
+use kv_server_cluster::server::LocalServer;
 use rpc_core::driver::system;
 use rpc_core::runtime::{BoxFuture, Runtime, Task};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -17,11 +17,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::SourceConfig;
-use kv_server_machine::lease::SourceLease;
-use kv_server_machine::record::KeyVersion;
-use kv_server_node::follow::source::{
+use kv_server_cluster::follow::source::{
     Access, Depth, Endpoints, Feed, Head, KeyPage, PAGE_KEYS_MAX, Pair, Presence, Reply, Source, SourceError,
 };
+use kv_server_machine::lease::SourceLease;
+use kv_server_machine::record::KeyVersion;
 use rpc_core::runtime::Runtime;
 
 use self::channel::{Channel, Dialer, check_header};

@@ -18,7 +18,7 @@ mod unread;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use kv_server_node::server::LocalServer;
+use kv_server_cluster::server::LocalServer;
 use rpc_core::driver::system;
 use rpc_core::runtime::Runtime;
 use tokio::net::TcpStream;

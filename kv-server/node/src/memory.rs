@@ -13,9 +13,9 @@ pub const MEMORY_FULL: u64 = 1 << 30;
 /// Memory in bytes at which it has the highest limits for snapshots and for the values in its index.
 const MEMORY_AMPLE: u64 = 16 << 30;
 /// Memory in bytes of a node whose program sets none.
-pub(crate) const MEMORY_DEFAULT: u64 = 4 << 30;
+pub const MEMORY_DEFAULT: u64 = 4 << 30;
 /// Maximum size of a message in bytes. It exceeds the largest message of the store.
-pub(crate) const MESSAGE_SIZE_MAX: usize = 16 << 20;
+pub const MESSAGE_SIZE_MAX: usize = 16 << 20;
 /// Memory in bytes for the process itself, the buffers and the cache of sled, and the end of the log.
 const PROCESS_SIZE: u64 = 56 * MIB;
 
@@ -38,7 +38,7 @@ pub fn journal_file_size(memory: u64) -> u64 {
 }
 
 /// Returns the memory in MiB with which a node has `keys_size` bytes for its keys.
-pub(crate) fn mebibytes_for(keys_size: u64) -> u64 {
+pub fn mebibytes_for(keys_size: u64) -> u64 {
     let mut memory = keys_size.next_multiple_of(64 * MIB).max(MEMORY_MIN);
     while Shares::of(memory).keys < keys_size {
         memory += 64 * MIB;
@@ -53,12 +53,15 @@ fn to_usize(size: u64) -> usize {
 /// Shares of a node's memory, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
+    /// All of it.
     pub whole: u64,
+    /// Limits of the buffers.
     pub buffers: Buffers,
     /// Keys and leases.
     pub keys: u64,
     /// Earlier versions and deleted keys. They may also take what the keys leave.
     pub history: u64,
+    /// The session table.
     pub sessions: u64,
     /// The HTTP port, connections and watches of the native protocol, and backups.
     pub clients: u64,
@@ -83,15 +86,15 @@ pub struct Buffers {
 
 /// Limits of the backups, in bytes. They are charged to the share of the clients, and never refused.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BackupLimits {
+pub struct BackupLimits {
     /// Newest changes of leases and users. The maximum holds those of about 100,000 leases.
-    pub(crate) notes: usize,
+    pub notes: usize,
     /// Keys that `revert` has read from a backup.
-    pub(crate) window: usize,
+    pub window: usize,
     /// Parts that are downloaded for it at once.
-    pub(crate) read_ahead: usize,
+    pub read_ahead: usize,
     /// Number of segments that a listing has one by one.
-    pub(crate) segment_count: usize,
+    pub segment_count: usize,
 }
 
 impl BackupLimits {
@@ -149,12 +152,12 @@ impl Shares {
 
     /// Returns the memory in bytes up to which the last minutes of the history stay beyond its size. The maximum holds about 1.9
     /// million versions.
-    pub(crate) fn retention(&self) -> u64 {
+    pub fn retention(&self) -> u64 {
         (self.whole / 8).min(256 * MIB)
     }
 
     /// Returns the limits of the state in a process that the system ends at `system_limit` bytes.
-    pub(crate) fn of_state(&self, system_limit: Option<u64>) -> MemoryLimits {
+    pub fn of_state(&self, system_limit: Option<u64>) -> MemoryLimits {
         let both_indexes = self.keys + self.history;
         // Data that was stored under a higher limit opens whenever it can, so that keys can be deleted.
         let index = system_limit.unwrap_or(u64::MAX).saturating_sub(self.buffers.idle_size() + self.clients);

@@ -2,10 +2,10 @@
 //! It admits no request, and knows no API.
 
 pub(crate) mod in_flight;
-pub(crate) mod memory_budget;
-pub(crate) mod proposal;
-pub(crate) mod quotas;
-pub(crate) mod readiness;
-pub(crate) mod refusal;
-pub(crate) mod whole;
+pub mod memory_budget;
+pub mod proposal;
+pub mod quotas;
+pub mod readiness;
+pub mod refusal;
+pub mod whole;
 pub(crate) mod workers;

@@ -42,13 +42,13 @@ use crate::replica::{readiness, refusal};
 
 pub mod admit;
 mod background;
-pub(crate) mod cluster;
+pub mod cluster;
 mod config;
 pub mod hook;
 pub(crate) mod keys;
 mod leases;
 mod methods;
-pub(crate) mod users;
+pub mod users;
 pub(crate) mod watches;
 
 /// Service of one node. Each module has a struct for its state, whose fields are private unless other modules need them.
@@ -61,27 +61,32 @@ pub struct Service {
     pub(crate) draining: SetOnce<()>,
     /// Set once the node has stopped, and its audit log has the last removed keys.
     removals_reported: Arc<SetOnce<()>>,
-    pub(crate) admission: AdmissionState,
-    pub(crate) memory: Arc<MemoryBudget>,
+    /// Limits, queues and counts of all requests.
+    pub admission: AdmissionState,
+    /// Memory budget of the node.
+    pub memory: Arc<MemoryBudget>,
     pub(crate) keys: KeysState,
     leases: LeasesState,
     pub(crate) watches: WatchesState,
     pub(crate) users: UsersState,
-    pub(crate) cluster: ClusterState,
+    /// Facts about this node for operators.
+    pub cluster: ClusterState,
 }
 
 /// Node and peer of a running service.
 #[derive(Clone)]
-pub(crate) struct Running {
-    pub(crate) node: Node<KvMachine>,
-    pub(crate) peer: Peer,
+pub struct Running {
+    /// Raft node.
+    pub node: Node<KvMachine>,
+    /// Its socket.
+    pub peer: Peer,
     /// Layer above the service.
     pub hook: Arc<dyn ClusterHook>,
 }
 
 impl Service {
     /// Creates the service of a Raft node with these settings, on a socket with those.
-    pub(crate) fn new(
+    pub fn new(
         config: &ServiceConfig,
         node: &NodeConfig,
         transport: &endpoint::Config,
@@ -106,7 +111,7 @@ impl Service {
     }
 
     /// Starts to serve requests. Until then, they wait.
-    pub(crate) fn start(self: &Arc<Self>, running: Running) {
+    pub fn start(self: &Arc<Self>, running: Running) {
         let node = running.node.clone();
         self.admission.queues.on_backlog(move |is_full| node.hold_clients(is_full));
         assert!(self.running.set(running.clone()).is_ok(), "a service starts once");
@@ -114,17 +119,17 @@ impl Service {
     }
 
     /// Returns the node and its peer, once the service has started.
-    pub(crate) fn running(&self) -> Option<&Running> {
+    pub fn running(&self) -> Option<&Running> {
         self.running.get()
     }
 
     /// Waits until the service has started.
-    pub(crate) async fn wait_for_start(&self) -> &Running {
+    pub async fn wait_for_start(&self) -> &Running {
         self.running.wait().await
     }
 
     /// Returns the runtime of the node.
-    pub(crate) fn runtime(&self) -> &Runtime {
+    pub fn runtime(&self) -> &Runtime {
         &self.runtime
     }
 
@@ -169,7 +174,7 @@ impl Service {
     }
 
     /// Returns what operators watch.
-    pub(crate) fn measure(&self, node: &Node<KvMachine>, peer: &Peer) -> Measures {
+    pub fn measure(&self, node: &Node<KvMachine>, peer: &Peer) -> Measures {
         Measures::of(
             node,
             peer,
@@ -181,7 +186,7 @@ impl Service {
     }
 
     /// Refuses new requests from now on.
-    pub(crate) fn drain(&self) {
+    pub fn drain(&self) {
         // This may be called twice.
         let _ = self.draining.set(());
     }
@@ -222,18 +227,18 @@ pub fn answer_by(now: Instant, deadline: Instant) -> Instant {
 
 impl Running {
     /// Returns the leader to ask instead of this node, or `None` on the leader.
-    pub(crate) fn other_leader(&self) -> Option<Hint> {
+    pub fn other_leader(&self) -> Option<Hint> {
         self.node.other_leader().map(refusal::hint)
     }
 
     /// Checks the cluster in a request. Revisions and ids of different clusters are unrelated.
-    pub(crate) fn check_cluster(&self, named: u128) -> Result<(), KvError> {
+    pub fn check_cluster(&self, named: u128) -> Result<(), KvError> {
         let cluster = self.cluster()?;
         if cluster == named { Ok(()) } else { Err(KvError::ForeignCluster { cluster }) }
     }
 
     /// Returns the cluster of this node.
-    pub(crate) fn cluster(&self) -> Result<u128, KvError> {
+    pub fn cluster(&self) -> Result<u128, KvError> {
         self.node.cluster().ok_or_else(|| KvError::NotMember {
             phase: readiness::phase_text(&self.node, &self.node.status().phase),
         })
@@ -243,7 +248,7 @@ impl Running {
     ///
     /// # Errors
     /// As [`readiness::check_data`].
-    pub(crate) async fn require_data(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
+    pub async fn require_data(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
         if self.node.has_data() {
             return Ok(());
         }
@@ -258,7 +263,7 @@ fn version() -> String {
 }
 
 /// Returns the methods of `service` for a peer.
-pub(crate) fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
+pub fn services(service: &Arc<Service>) -> rpc_core::rpc::Services {
     api::kv_services(Arc::clone(service))
         .merge(api::kv_auth_services(Arc::clone(service)))
         .merge(api::kv_node_services(Arc::clone(service)))

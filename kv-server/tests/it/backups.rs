@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_backup::{ArtifactWriter, Heading, Kind, Memory, Position, Until, prove};
 use kv_client::api::{KvBackupClient, PastReply, PastRequest, Point};
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use kv_server_machine::record::Record;
 use kv_server_node::types::RequestContext;
 use raft_node::machine::HistoryLimits;

@@ -9,7 +9,7 @@ use kv_client::api::{
     At, ChangesRequest, CommitReply, CommitRequest, KeyRange, KvBackupClient, KvClient, KvError, Opened,
     Operation, OperationResult, PastReply, PastRequest, Point, Transaction, VersionsRequest,
 };
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use kv_server_node::types::RequestContext;
 use kv_server_node::types::history::Compaction;
 use kv_server_node::types::watch::{Update, Watch};

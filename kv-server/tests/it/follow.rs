@@ -11,7 +11,7 @@ use kv_client::api::{
 };
 use kv_client::{Outcome, Refusal};
 use kv_server::audit::{AuditLog, Effect, Event, KeyChange};
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use kv_server_machine::txn::{Delete, Op, Put, Txn};
 use kv_server_node::types::RequestContext;
 use raft_node::offline::REVISION_STEP;

@@ -6,11 +6,10 @@ pub(crate) mod sample;
 use std::collections::BTreeMap;
 
 use kv_client::api::{
-    self, Access, AuthChange, Credentials, FollowOrder, KvSizeClient, KvStandbyClient, ROOT, SourceConfig,
-    SourceKind,
+    self, Access, AuthChange, Credentials, FollowOrder, KvStandbyClient, ROOT, SourceConfig, SourceKind,
 };
 use kv_server::server::{MembersOnly, ServerConfig};
-use kv_server_node::follow::source::{Pair, SourceError};
+use kv_server_cluster::follow::source::{Pair, SourceError};
 use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
 use rpc_core::security::Security;

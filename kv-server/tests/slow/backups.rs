@@ -11,7 +11,7 @@ use kv_client::api::{
     Transaction,
 };
 use kv_client::{Client, CommitOutcome};
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use raft_node::machine::HistoryLimits;
 use rpc_core::runtime::Runtime;
 use rpc_core::sim::sweep;

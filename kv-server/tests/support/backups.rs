@@ -12,9 +12,9 @@ use kv_backup::{
 };
 use kv_client::Client;
 use kv_client::api::{BackupStatus, Item, KeyRange, Operation, Transaction, Wanted};
-use kv_server::backup::Schedule;
 use kv_server::offline;
 use kv_server::server::BackupOptions;
+use kv_server_cluster::backup::Schedule;
 use raft_node::offline::Founder;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, Security, SharedKey};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kv_client::api::{ChangeError, KvError, KvSizeClient, MemberChange, ResizeRequest, Resized, Role};
 use kv_client::{Client, Outcome};
 use kv_server::server::{Server, ServerConfig};
-use kv_server::size::{Pattern, SizeConfig};
+use kv_server_cluster::size::{Pattern, SizeConfig};
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::resolver::Literal;

@@ -6,9 +6,9 @@
 use std::cmp::Reverse;
 
 use kv_client::api::MemberChange;
-use kv_server::folder::names::{self, MARK_RECORD, MEMBER, UNFINISHED};
-use kv_server::folder::{Refusal, Volume};
-use kv_server::startup::Advice;
+use kv_server_cluster::folder::names::{MARK_RECORD, MEMBER, UNFINISHED};
+use kv_server_cluster::folder::{Refusal, Volume, names};
+use kv_server_cluster::startup::Advice;
 use raft_node::startup::Obstacle;
 
 use super::site::Site;

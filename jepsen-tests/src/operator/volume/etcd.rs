@@ -1,9 +1,9 @@
 //! Model of the files of a member of etcd. The reader of real ones is checked against real etcd, in the system tests.
 
 use bytes::Bytes;
-use kv_server::folder::{EtcdMember, EtcdMembers, Import, Record};
 use kv_server::offline::{self, Imported};
 use kv_server::server::StartError;
+use kv_server_cluster::folder::{EtcdMember, EtcdMembers, Import, Record};
 use raft_node::disk::Disk;
 use raft_node::offline::{describe_predecessor, describe_restore};
 use raft_node::startup::{Predecessor, Source};

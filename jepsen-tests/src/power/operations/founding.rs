@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::process::Output;
+use std::{fs, io};
 
 use bytes::Bytes;
 use kv_client::Outcome;
 use kv_client::api::{KvClusterClient, SnapshotPart};
-use kv_server::folder::names::AWAITS_RESTORE;
+use kv_server_cluster::folder::names::AWAITS_RESTORE;
 use serde_json::Value;
 use tokio::process::Command;
 

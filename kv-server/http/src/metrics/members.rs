@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus, Member, Role, Roster, Status};
 use kv_client::survey::{Description, Survey, counter, names};
-use kv_server_node::server::LocalServer;
+use kv_server_cluster::server::LocalServer;
 use rpc_core::runtime::{Instant, Runtime};
 use serde::Serialize;
 use tokio::sync::Mutex;

@@ -13,9 +13,9 @@ use kv_client::api::{
     RenewRequest, Status, VersionsRequest, Wanted, WriteOp, WriteReply,
 };
 use kv_client::{TIMEOUT_DEFAULT, Token};
+use kv_server_cluster::server::LocalServer;
 use kv_server_machine::native_txn::Commit;
 use kv_server_node::port::Subscription;
-use kv_server_node::server::LocalServer;
 use kv_server_node::types::answers::Reader;
 use kv_server_node::types::watch::{Selection, Update, Watch};
 use kv_server_node::types::{Answer, Error, MemberError, RequestContext, WriteError};

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use kv_server_node::server::LocalServer;
+use kv_server_cluster::server::LocalServer;
 use rpc_core::runtime::{BoxFuture, Runtime};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::UnboundedReceiver;

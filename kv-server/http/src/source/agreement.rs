@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kv_server_node::follow::source::{Depth, Source, SourceError};
+use kv_server_cluster::follow::source::{Depth, Source, SourceError};
 
 use super::channel::Channel;
 use super::{Etcd, users};

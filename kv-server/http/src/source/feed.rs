@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use kv_server_cluster::follow::source::{Changes, Feed, Reply, SourceError};
 use kv_server_machine::record::Record;
-use kv_server_node::follow::source::{Changes, Feed, Reply, SourceError};
 
 use super::channel::{Channel, LARGE_TIMEOUT, check_header};
 use super::connection::{Answers, Failure};

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use kv_server_node::server::Server;
+use kv_server_cluster::server::Server;
 use raft_node::NodeConfig;
 use raft_node::disk::sim::SimDisk;
 use rpc_core::sim::World;

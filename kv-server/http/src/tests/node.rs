@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::api::{Access, AuthChange, AuthChanged, KeyRange, Permission, ROOT, WriteOp, WriteReply};
-use kv_server_node::server::{LocalServer, Server, ServerConfig};
+use kv_server_cluster::server::{LocalServer, Server, ServerConfig};
 use kv_server_node::types::RequestContext;
 use raft_node::NodeConfig;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};

@@ -22,7 +22,7 @@ const LEASE_MEMORY: u64 = 512;
 
 /// Budget of one node. All sizes are in bytes. Nothing is limited until it has shares, or a limit for the keys.
 #[derive(Debug)]
-pub(crate) struct MemoryBudget {
+pub struct MemoryBudget {
     shares: Option<Shares>,
     keys_share: OnceLock<u64>,
     /// New keys that the state may not show yet.
@@ -66,23 +66,23 @@ impl MemoryBudget {
     }
 
     /// Sets the share of the keys alone. Only the first call has an effect.
-    pub(crate) fn limit_keys(&self, size_max: u64) {
+    pub fn limit_keys(&self, size_max: u64) {
         let _ = self.keys_share.set(size_max);
     }
 
     /// Returns the size above which the store is full, if there is one. The process may refuse keys earlier, but only for the
     /// moment: with so few of them, it is the load that takes its memory.
-    pub(crate) fn keys_max(&self) -> Option<u64> {
+    pub fn keys_max(&self) -> Option<u64> {
         self.keys_share.get().map(|&share| self.keys_ceiling.load(Relaxed).clamp(share / 2, share))
     }
 
     /// Returns that size if the keys of `node` are above it.
-    pub(crate) fn exceeded(&self, node: &Node<KvMachine>) -> Option<u64> {
+    pub fn exceeded(&self, node: &Node<KvMachine>) -> Option<u64> {
         self.keys_max().filter(|&max| self.keys_size(node.memory_use()) > max)
     }
 
     /// Returns the part of that size which is used.
-    pub(crate) fn used_ratio(&self, node: &Node<KvMachine>) -> Option<f64> {
+    pub fn used_ratio(&self, node: &Node<KvMachine>) -> Option<f64> {
         let max = self.keys_max()?;
         Some(self.keys_size(node.memory_use()) as f64 / max.max(1) as f64)
     }
@@ -100,7 +100,7 @@ impl MemoryBudget {
     }
 
     /// Returns whether puts must wait until the leader has shortened the history.
-    pub(crate) fn is_history_full(&self, node: &Node<KvMachine>) -> bool {
+    pub fn is_history_full(&self, node: &Node<KvMachine>) -> bool {
         self.shares.as_ref().is_some_and(|shares| {
             let state = node.memory_use();
             state.history as u64 > self.history_max(shares, state)
@@ -108,7 +108,7 @@ impl MemoryBudget {
     }
 
     /// Notes the charges of the HTTP port, and returns the memory that it may use.
-    pub(crate) fn settle_with_port(&self, size: u64) -> u64 {
+    pub fn settle_with_port(&self, size: u64) -> u64 {
         self.port_size.store(size, Relaxed);
         self.left_by_backups().saturating_sub(self.others_size.load(Relaxed)).max(self.clients_min())
     }
@@ -126,11 +126,12 @@ impl MemoryBudget {
     }
 
     /// Charges memory to the backups. A full node must keep backing up, so it is the clients that give way.
-    pub(crate) fn charge_backups(&self, size: u64) -> ClientCharge {
+    pub fn charge_backups(&self, size: u64) -> ClientCharge {
         ClientCharge::new(&self.backups_size, size)
     }
 
-    pub(crate) fn backup_limits(&self) -> BackupLimits {
+    /// Returns the sizes of the buffers that backups may use.
+    pub fn backup_limits(&self) -> BackupLimits {
         BackupLimits::of(self.shares.as_ref().map_or(u64::MAX, |shares| shares.whole))
     }
 
@@ -140,7 +141,7 @@ impl MemoryBudget {
     }
 
     /// Returns the charges by their names in the status, if the node has shares.
-    pub(crate) fn counters(&self, node: &Node<KvMachine>) -> Vec<(String, u64)> {
+    pub fn counters(&self, node: &Node<KvMachine>) -> Vec<(String, u64)> {
         if self.shares.as_ref().is_none() {
             return Vec::new();
         }
@@ -184,7 +185,7 @@ impl MemoryBudget {
 
 /// Memory that a client holds until this is dropped.
 #[derive(Debug)]
-pub(crate) struct ClientCharge {
+pub struct ClientCharge {
     total: Arc<AtomicU64>,
     size: u64,
 }

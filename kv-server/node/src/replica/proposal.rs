@@ -202,7 +202,7 @@ pub(crate) async fn commit(
 }
 
 /// Returns the record of a settled write.
-pub(crate) fn settled(outcome: WriteOutcome, node: &Node<KvMachine>) -> Result<Record, KvError> {
+pub fn settled(outcome: WriteOutcome, node: &Node<KvMachine>) -> Result<Record, KvError> {
     settled_with_digest(outcome, node).map(|(_, record)| record)
 }
 

@@ -46,7 +46,7 @@ pub(crate) async fn wait_for_data(node: &Node<KvMachine>, deadline: Instant) -> 
 
 /// Returns whether this node has applied the format level from which it serves. Below it, the node only replays its log and
 /// raises the level, so work that does not pass the admission of a request must wait for this.
-pub(crate) fn has_serving_level(node: &Node<KvMachine>) -> bool {
+pub fn has_serving_level(node: &Node<KvMachine>) -> bool {
     node.level() >= SERVING_LEVEL
 }
 

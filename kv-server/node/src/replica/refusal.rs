@@ -11,10 +11,10 @@ use super::readiness;
 
 /// Time after which a client may retry when a limit is reached. Proposals in flight are answered sooner than
 /// this.
-pub(crate) const RETRY_AFTER_MS: u64 = 50;
+pub const RETRY_AFTER_MS: u64 = 50;
 
 /// Converts a refusal of the node.
-pub(crate) fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
+pub fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
     match refusal {
         // The reason helps a user more than the fact that the time is over.
         NodeRefusal::Deadline if !node.status().is_ready() => KvError::NoQuorum,
@@ -34,7 +34,7 @@ pub(crate) fn of(refusal: NodeRefusal, node: &Node<KvMachine>) -> KvError {
 }
 
 /// Converts the error of a read.
-pub(crate) fn of_read(error: ReadError, node: &Node<KvMachine>) -> KvError {
+pub fn of_read(error: ReadError, node: &Node<KvMachine>) -> KvError {
     match error {
         ReadError::Refused(refusal) => of(refusal, node),
         ReadError::Deadline => of(NodeRefusal::Deadline, node),
@@ -48,13 +48,13 @@ pub(crate) fn hint(hint: outcome::Hint) -> Hint {
 }
 
 /// Returns the error of a standby. Its sentence names the source, and ends with `rest`.
-pub(crate) fn following(rows: &dyn VersionsRead, rest: &str) -> KvError {
+pub fn following(rows: &dyn VersionsRead, rest: &str) -> KvError {
     let config = follow::source(rows).ok().flatten();
     let source = config.map_or_else(|| "a source".to_owned(), |config| config.kind.at(&config.endpoints));
     Standby::Follows.error(format_args!("{source}, {rest}"))
 }
 
 /// Returns the error of a fenced cluster.
-pub(crate) fn fenced() -> KvError {
+pub fn fenced() -> KvError {
     Standby::Fenced.error("for a switch to its standby: use the addresses of that one")
 }

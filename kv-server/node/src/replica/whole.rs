@@ -11,7 +11,7 @@ use super::refusal;
 ///
 /// # Errors
 /// Fails as `take` does, or with a [`Standby`] error.
-pub(crate) async fn only_whole<T>(
+pub async fn only_whole<T>(
     node: &Node<KvMachine>,
     take: impl Future<Output = Result<T, ReadError>>,
 ) -> Result<T, KvError> {

@@ -27,7 +27,7 @@ use super::ServiceConfig;
 use crate::audit::AuditLog;
 
 /// Limits, queues and counts of all requests.
-pub(crate) struct AdmissionState {
+pub struct AdmissionState {
     runtime: Runtime,
     /// Configured id of the node, for logs.
     node_id: u64,

@@ -18,7 +18,7 @@ const COUNT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Service {
     /// Starts the tasks that `config` needs. They run on the workers, because they may wait for the disk.
-    pub(crate) fn spawn_tasks(self: &Arc<Self>, config: ServiceConfig, node: &Node<KvMachine>, peer: &Peer) {
+    pub fn spawn_tasks(self: &Arc<Self>, config: ServiceConfig, node: &Node<KvMachine>, peer: &Peer) {
         if let Some(shares) = config.memory {
             let runtime = self.workers.runtime();
             let keeper = Keeper {
@@ -38,7 +38,7 @@ impl Service {
     }
 
     /// Replaces the quotas for the writes that this node admits.
-    pub(crate) fn set_prefix_quotas(self: &Arc<Self>, node: &Node<KvMachine>, quotas: Vec<PrefixQuota>) {
+    pub fn set_prefix_quotas(self: &Arc<Self>, node: &Node<KvMachine>, quotas: Vec<PrefixQuota>) {
         let is_first = self.keys.prefix_quotas.replace(quotas);
         if !is_first {
             return;
@@ -56,7 +56,7 @@ impl Service {
     }
 
     /// Returns the quotas with their use, except for those that are still being counted.
-    pub(crate) fn quota_uses(&self, node: &Node<KvMachine>) -> Vec<QuotaUse> {
+    pub fn quota_uses(&self, node: &Node<KvMachine>) -> Vec<QuotaUse> {
         let quotas = self.keys.prefix_quotas.all();
         quotas.iter().filter_map(|active| QuotaUse::of(node, &active.quota)).collect()
     }

@@ -8,7 +8,7 @@ pub(super) mod keys;
 pub(super) mod load;
 pub(super) mod removal;
 pub(super) mod roster;
-pub(crate) mod silence;
+pub mod silence;
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::ServiceConfig;
 use super::keys::store_quota::Quota;
 
 /// Facts about this node that its program sets and operators see.
-pub(crate) struct ClusterState {
+pub struct ClusterState {
     started: Instant,
     /// Set if link faults were enabled at the start.
     pub(super) faults: Option<faults::Faults>,
@@ -28,10 +28,13 @@ pub(crate) struct ClusterState {
     usage: Option<fn() -> Option<Usage>>,
     /// See [`ServiceConfig::http_url`].
     pub(super) http_url: Option<String>,
-    pub(crate) removal: removal::Removal,
-    pub(crate) silences: silence::Silences,
+    /// Whether the cluster has removed this node.
+    pub removal: removal::Removal,
+    /// Members that do not answer it.
+    pub silences: silence::Silences,
     pub(crate) quota: Quota,
-    pub(crate) shown_keys: Arc<keys::ShownKeys>,
+    /// Keys with which clients have connected.
+    pub shown_keys: Arc<keys::ShownKeys>,
 }
 
 impl ClusterState {

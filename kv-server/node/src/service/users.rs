@@ -5,7 +5,7 @@ mod extensions;
 mod guesses;
 mod logins;
 mod passwords;
-pub(crate) mod tokens;
+pub mod tokens;
 
 use rpc_core::runtime::Runtime;
 use tokio::sync::{Notify, SetOnce};

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use kv_server::server::{MembersOnly, ServerConfig};
-use kv_server::size::SizeConfig;
+use kv_server_cluster::size::SizeConfig;
 use raft_node::config::{ROUND_TRIP_DEFAULT, Timers};
 use raft_node::offline::Founder;
 use raft_node::{NodeConfig, Profile};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv_backup::{Archive, Catalogue, Until};
 use kv_client::Client;
 use kv_client::api::{Attach, Operation, Transaction};
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use raft_node::config::LogRetention;
 use rpc_core::sim::sweep;
 

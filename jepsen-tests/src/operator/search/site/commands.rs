@@ -2,9 +2,9 @@
 
 use std::io::Cursor;
 
-use kv_server::folder::names::{self, MEMBER};
-use kv_server::folder::{FolderError, Volume};
 use kv_server::offline;
+use kv_server_cluster::folder::names::MEMBER;
+use kv_server_cluster::folder::{FolderError, Volume, names};
 use raft_node::offline::{SnapshotStream, describe_restore};
 
 use super::Site;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use kv_server_node::server::Snapshot;
+use kv_server_cluster::server::Snapshot;
 
 use crate::etcd::call::{Identity, identity};
 use crate::etcd::message::{Empty, SnapshotResponse};

@@ -218,7 +218,7 @@ impl super::AdmissionState {
 
 impl Running {
     /// Returns whether requests need a user, as far as this node knows.
-    pub(crate) fn requires_users(&self) -> bool {
+    pub fn requires_users(&self) -> bool {
         self.node.look(|rows, _| auth::is_on(rows))
     }
 
@@ -228,7 +228,7 @@ impl Running {
     }
 
     /// Returns whether a user has this public key. A node without the cluster's data asks later.
-    pub(crate) fn knows_key(&self, key: &PublicKey) -> bool {
+    pub fn knows_key(&self, key: &PublicKey) -> bool {
         // Damage of the row stops the node when it is read for a request.
         !self.node.has_data()
             || self.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))

@@ -73,7 +73,7 @@ impl AdmissionState {
 
 impl Service {
     /// Admits a request, or returns the reason for refusing it. Nothing was done for a refused request.
-    pub(crate) async fn admit<'a, 'o>(
+    pub async fn admit<'a, 'o>(
         &'a self,
         origin: impl Into<Origin<'o>>,
         operation: Operation<'_>,
@@ -247,7 +247,7 @@ impl Service {
     }
 
     /// Checks that the UDP port serves the sender of a call.
-    pub(crate) fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
+    pub fn check_sender(&self, ctx: &Ctx) -> Result<(), KvError> {
         self.admission.check_sender(ctx, self.running.get(), self.cluster.http_url.as_ref())
     }
 
@@ -274,8 +274,9 @@ impl Running {
 }
 
 /// Admitted request.
-pub(crate) struct Admitted<'a> {
+pub struct Admitted<'a> {
     admission: &'a AdmissionState,
+    /// Node that serves the request.
     pub running: &'a Running,
     method: &'static str,
     /// True for a write of keys that has come over UDP.
@@ -302,7 +303,7 @@ struct Serving<'a> {
 
 impl<'a> Admitted<'a> {
     /// Performs the request in its own span, and counts its outcome.
-    pub(crate) fn serve<T, E: From<Error>>(
+    pub fn serve<T, E: From<Error>>(
         self,
         work: impl Future<Output = Result<T, impl Into<Error>>>,
     ) -> impl Future<Output = Result<T, E>> {
@@ -310,7 +311,7 @@ impl<'a> Admitted<'a> {
     }
 
     /// As [`Admitted::serve`]. `summarize` returns the parts of an answer for the metrics and the audit log.
-    pub(crate) fn serve_as<T, E: From<Error>>(
+    pub fn serve_as<T, E: From<Error>>(
         self,
         work: impl Future<Output = Result<T, impl Into<Error>>>,
         summarize: for<'t> fn(&'t T) -> Answer<'t>,

@@ -21,7 +21,7 @@ use crate::service::Running;
 use crate::types::Error;
 
 /// Upper half of the client id of each socket of a node. A UDP port for members only also serves a standby.
-pub(crate) const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
+pub const MEMBER_LABEL: u64 = u64::from_be_bytes(*b"kvmember");
 
 /// Rule by which the UDP port refuses clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl AdmissionState {
     }
 
     /// Returns whether a call has come to a port for members only, without any key.
-    pub(crate) fn is_unproven(&self, ctx: &Ctx, running: &Running) -> bool {
+    pub fn is_unproven(&self, ctx: &Ctx, running: &Running) -> bool {
         ctx.identity == Identity::None && self.refuses_keyless(Some(running))
     }
 

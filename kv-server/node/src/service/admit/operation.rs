@@ -19,6 +19,7 @@ const _: () = assert!(kv_client_protocol::api::VALUE_SIZE_MAX <= machine::VALUE_
 
 /// Operation that a caller requests.
 #[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "the variants without a comment are the methods of the same name")]
 pub enum Operation<'a> {
     OpenSession,
     CloseSession,
@@ -196,7 +197,7 @@ impl Operation<'_> {
     }
 
     /// Returns whether the operation changes keys, leases or users, or prepares that.
-    pub(crate) fn is_write(&self) -> bool {
+    pub fn is_write(&self) -> bool {
         matches!(
             self,
             Self::OpenSession
@@ -217,7 +218,7 @@ impl Operation<'_> {
     }
 
     /// Returns whether the answer shows the state at the time of the answer.
-    pub(crate) fn is_read(&self) -> bool {
+    pub fn is_read(&self) -> bool {
         match self {
             Self::Get(_)
             | Self::Range(_)

@@ -16,7 +16,12 @@ pub enum Origin<'a> {
     /// Call over UDP.
     Call(&'a Ctx),
     /// Client of the port, which waits until `deadline`.
-    Port { context: &'a RequestContext, deadline: Instant },
+    Port {
+        /// Its client.
+        context: &'a RequestContext,
+        /// End of that client's time.
+        deadline: Instant,
+    },
 }
 
 impl Origin<'_> {

@@ -18,7 +18,7 @@ use crate::measure::{Method, WRITES};
 use crate::types::{Error, txn};
 
 /// Parts of an answer for the metrics and the audit log.
-pub(crate) struct Answer<'a> {
+pub struct Answer<'a> {
     pub(crate) code: &'static str,
     /// Revision of the changes, if the request has made any.
     pub(crate) revision: Option<u64>,
@@ -153,7 +153,7 @@ pub fn split_refusal<T>(result: Result<T, ChangeError>) -> Result<Result<T, Chan
 }
 
 /// Returns the outcome of a change of the members.
-pub(crate) fn members_changed<T>(changed: &Result<T, ChangeError>) -> Answer<'static> {
+pub fn members_changed<T>(changed: &Result<T, ChangeError>) -> Answer<'static> {
     changed.as_ref().map_or_else(change_failed, |_| Answer::OK)
 }
 
@@ -171,7 +171,7 @@ fn change_failed(error: &ChangeError) -> Answer<'static> {
 }
 
 /// Returns the outcome of an order about following.
-pub(crate) fn ordered(status: &FollowStatus) -> Answer<'static> {
+pub fn ordered(status: &FollowStatus) -> Answer<'static> {
     Answer { revision: Some(status.revision), ..Answer::OK }
 }
 

@@ -41,7 +41,7 @@ impl Service {
     }
 
     /// Waits until a node that has stopped has reported its last removals, or a gap in their place.
-    pub(crate) async fn finish_removals(&self) {
+    pub async fn finish_removals(&self) {
         if self.admission.is_audited() {
             // A blocked log must not keep the process alive.
             let _ = self.runtime.timeout(FINISH_TIME + INTERVAL, self.removals_reported.wait()).await;

@@ -49,10 +49,10 @@ pub(in crate::service) async fn key_use(
 /// Key of the cluster with which each user last connected to this process. Only a connection proves that a file has a
 /// key: a user who has fetched one may have failed to write it. A forgotten user counts as lacking the new key.
 #[derive(Default)]
-pub(crate) struct ShownKeys(Mutex<BTreeMap<PublicKey, KeyId>>);
+pub struct ShownKeys(Mutex<BTreeMap<PublicKey, KeyId>>);
 
 impl ShownKeys {
-    pub(crate) fn record(&self, connection: &PeerInfo) {
+    pub fn record(&self, connection: &PeerInfo) {
         let (Identity::Node(user), Some(key)) = (&connection.identity, connection.key) else { return };
         let mut shown = self.lock();
         if shown.len() >= SHOWN_KEYS_MAX {

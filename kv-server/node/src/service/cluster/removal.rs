@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;
 
 #[derive(Default)]
-pub(crate) struct Removal {
+pub struct Removal {
     is_removed: AtomicBool,
     changed: Notify,
 }
 
 impl Removal {
-    pub(crate) fn set(&self, is_removed: bool) {
+    pub fn set(&self, is_removed: bool) {
         if self.is_removed.swap(is_removed, Ordering::SeqCst) != is_removed {
             self.changed.notify_waiters();
         }

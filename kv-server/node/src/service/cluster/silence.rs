@@ -8,22 +8,24 @@ use rpc_core::peer::PathError;
 
 /// Member that does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Silence {
-    pub(crate) address: String,
-    pub(crate) cause: Unreachable,
+pub struct Silence {
+    /// Its address, as `host:port`.
+    pub address: String,
+    /// Likely cause.
+    pub cause: Unreachable,
     /// Sentence that says more than the cause: why a certificate is refused, or the error of the network.
-    pub(crate) details: Option<String>,
+    pub details: Option<String>,
 }
 
 impl Silence {
     /// Returns whether something has answered for the member.
-    pub(crate) fn is_running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         use Unreachable::{Certificate, Mtu, OtherKey, OtherSource, OwnPort, UdpBlocked};
         matches!(self.cause, UdpBlocked | Mtu | OtherKey | Certificate | OtherSource | OwnPort)
     }
 
     /// Describes a member to which calls fail with `error`.
-    pub(crate) fn of_error(address: &str, error: &PathError) -> Self {
+    pub fn of_error(address: &str, error: &PathError) -> Self {
         let cause = match error {
             PathError::Forbidden(_) => Unreachable::Forbidden,
             PathError::NoRoute(_) => Unreachable::NoRoute,
@@ -44,11 +46,13 @@ impl fmt::Display for Silence {
     }
 }
 
+/// Members that do not answer at present.
 #[derive(Default)]
-pub(crate) struct Silences(Mutex<Vec<Silence>>);
+pub struct Silences(Mutex<Vec<Silence>>);
 
 impl Silences {
-    pub(crate) fn set(&self, silences: Vec<Silence>) {
+    /// Replaces the list.
+    pub fn set(&self, silences: Vec<Silence>) {
         *self.0.lock() = silences;
     }
 

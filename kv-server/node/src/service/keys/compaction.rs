@@ -16,7 +16,7 @@ use crate::types::history::Compaction;
 
 impl Running {
     /// Returns the last revision that is compacted, as far as this node knows.
-    pub(crate) fn compacted(&self) -> u64 {
+    pub fn compacted(&self) -> u64 {
         // Damage of the row stops the node when it is read for a write.
         self.node.look(|rows, _| compaction::compacted(rows)).unwrap_or_default()
     }

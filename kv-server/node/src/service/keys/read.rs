@@ -49,7 +49,7 @@ impl Running {
     ///
     /// # Errors
     /// As [`Running::read`].
-    pub(crate) async fn catch_up(&self, deadline: Instant) -> Result<(), KvError> {
+    pub async fn catch_up(&self, deadline: Instant) -> Result<(), KvError> {
         self.read(Consistency::Linearizable, deadline, |_| Ok(())).await.map(drop)
     }
 }

@@ -109,7 +109,7 @@ impl Service {
     }
 
     /// Checks that a client may ask for a snapshot, as far as this node knows.
-    pub(crate) async fn check_exporter(&self, origin: Origin<'_>) -> Result<(), Error> {
+    pub async fn check_exporter(&self, origin: Origin<'_>) -> Result<(), Error> {
         let is_alone = self.running.wait().await.is_alone(&self.runtime).await;
         let operation = if is_alone { Operation::OwnSnapshot } else { Operation::Operate };
         self.admit(origin, operation).await.map(drop)
@@ -117,7 +117,7 @@ impl Service {
 
     /// Begins to export a state that has every write that was answered before. Without a quorum, it exports the state of this
     /// node, as etcd does: that is the first step of a recovery.
-    pub(crate) async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
+    pub async fn export(&self, origin: Origin<'_>) -> Result<Export, Error> {
         if self.running.wait().await.is_alone(&self.runtime).await {
             let admitted = self.admit(origin, Operation::OwnSnapshot).await?;
             let node = &admitted.running.node;

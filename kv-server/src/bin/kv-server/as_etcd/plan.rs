@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use kv_client::shell;
 use kv_http::Tls;
-use kv_server::folder::names::WAL;
-use kv_server::folder::real::Directory;
-use kv_server::folder::{self, DataFolder, EtcdMembership, Orders, Step};
+use kv_server_cluster::folder;
+use kv_server_cluster::folder::names::WAL;
+use kv_server_cluster::folder::real::Directory;
+use kv_server_cluster::folder::{DataFolder, EtcdMembership, Orders, Step};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};

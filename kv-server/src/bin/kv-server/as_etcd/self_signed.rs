@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use kv_http::Tls;
-use kv_server::folder::Volume;
-use kv_server::folder::names::{SELF_SIGNED_CERTIFICATE, SELF_SIGNED_KEY};
-use kv_server::folder::real::Directory;
+use kv_server_cluster::folder::Volume;
+use kv_server_cluster::folder::names::{SELF_SIGNED_CERTIFICATE, SELF_SIGNED_KEY};
+use kv_server_cluster::folder::real::Directory;
 
 use crate::credentials::certificate::Files;
 use crate::credentials::text_file::Content;

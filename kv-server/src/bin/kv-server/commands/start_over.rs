@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kv_server::folder::{DataFolder, FolderError, Occupant};
+use kv_server_cluster::folder::{DataFolder, FolderError, Occupant};
 use rpc_core::runtime::Runtime;
 
 use crate::node::data_folder;

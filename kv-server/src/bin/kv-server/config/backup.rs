@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use kv_backup::{Archive, Folder, Keep, Keys, Target};
-use kv_server::backup::Schedule;
+use kv_server_cluster::backup::Schedule;
 use rpc_core::driver::key_file;
 use rpc_core::runtime::Runtime;
 use rpc_core::security::{KeySet, SharedKey};

@@ -1,7 +1,7 @@
 //! The settings `members` and `size`: a list of members, or a pattern for their addresses and their number.
 
 use kv_client::api::CLUSTER_SIZE_MAX;
-use kv_server::size::SizeConfig;
+use kv_server_cluster::size::SizeConfig;
 
 use super::settings::{ConfigError, Settings};
 use super::typed::NodeSettings;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, anyhow, bail};
 use kv_backup::Keep;
 use kv_client::api::CLUSTER_SIZE_MAX;
 use kv_client::period;
-use kv_server::size::Pattern;
+use kv_server_cluster::size::Pattern;
 use kv_server_machine::KvMachine;
 use raft_node::SERVING_LEVEL;
 use raft_node::config::CONFIGURED_ID_MAX;

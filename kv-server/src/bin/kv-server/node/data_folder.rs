@@ -1,12 +1,12 @@
-//! The data folder at a path, and the sentences for its refusals. `kv_server::folder` makes all decisions.
+//! The data folder at a path, and the sentences for its refusals. `kv_server_cluster::folder` makes all decisions.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
-use kv_server::folder::names::{DATABASE, MARK, MARK_RECORD, MEMBER};
-use kv_server::folder::real::Directory;
-use kv_server::folder::{DataFolder, FolderError, Orders, Refusal};
+use kv_server_cluster::folder::names::{DATABASE, MARK, MARK_RECORD, MEMBER};
+use kv_server_cluster::folder::real::Directory;
+use kv_server_cluster::folder::{DataFolder, FolderError, Orders, Refusal};
 
 use crate::config::RunConfig;
 use crate::process::exit::Exit;

@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use kv_server::folder::{Force, Plan, Standing};
 use kv_server::memory::Shares;
 use kv_server::server::{Server, ServerConfig, ServiceConfig, TokenTtl};
-use kv_server::startup::{AfterDamage, End, Evidence, StartupConfig};
+use kv_server_cluster::folder::{Force, Plan, Standing};
+use kv_server_cluster::startup::{AfterDamage, End, Evidence, StartupConfig};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
 use raft_node::offline::Founder;

@@ -4,8 +4,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use kv_etcd_file::folder::Folder;
-use kv_server::folder::Import;
 use kv_server::server::StartError;
+use kv_server_cluster::folder::Import;
 use raft_node::disk::Disk;
 use raft_node::offline::{Founder, describe_predecessor, describe_restore};
 use raft_node::startup::Predecessor;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use kv_server::folder::{DataFolder, Refusal, SetAside};
 use kv_server::offline;
+use kv_server_cluster::folder::{DataFolder, Refusal, SetAside};
 use raft_node::startup::History;
 
 use super::read_only;

@@ -8,9 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus};
-use kv_server::folder::real::usage;
 use kv_server::measure::{FAILURES, Measures, Method, WRITES};
 use kv_server::server::{QuotaUse, Server};
+use kv_server_cluster::folder::real::usage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet};
