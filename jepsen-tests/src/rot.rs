@@ -14,7 +14,7 @@ use bytes::Bytes;
 use kv_client::Client;
 use kv_client::api::{Consistency, GetRequest, KvClient};
 use kv_server::offline;
-use kv_server_cluster::folder::{Volume, names};
+use kv_server_cluster::data_dir::{Volume, names};
 use raft_node::offline::Founder;
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::World;

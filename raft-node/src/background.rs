@@ -229,7 +229,7 @@ async fn report_silence(lifecycle: Arc<Lifecycle>, running: Running) {
 /// Establishes the cluster in the log, if this node is its first leader. Nothing else is proposed before.
 async fn establish(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut metrics = running.metrics.clone();
-    while lifecycle.host.cluster().is_none() {
+    while lifecycle.engine.cluster().is_none() {
         if running.leads() {
             match level::agreed(&lifecycle, &running).await {
                 Some(level) => found(&lifecycle, &running, &proposals, level).await,
@@ -245,7 +245,7 @@ async fn establish(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<P
             return;
         }
     }
-    if lifecycle.host.cluster() != Some(running.cluster) {
+    if lifecycle.engine.cluster() != Some(running.cluster) {
         lifecycle.fail("the state belongs to another cluster than the identity");
     }
 }
@@ -283,7 +283,7 @@ async fn end_changes(lifecycle: Arc<Lifecycle>, running: Running) {
 async fn end_watches(lifecycle: Arc<Lifecycle>) {
     while lifecycle.pause(WATCHES_INTERVAL).await {
         if !lifecycle.hears_leader() {
-            lifecycle.host.wake_watches();
+            lifecycle.engine.wake_watches();
         }
     }
 }
@@ -330,7 +330,7 @@ async fn shorten_log(lifecycle: Arc<Lifecycle>, running: Running) {
             continue;
         }
         lifecycle.runtime.trace(|| format!("the log shall begin at {begin}"));
-        if !cleanup::purge_log(&lifecycle.host, &running, begin - 1).await {
+        if !cleanup::purge_log(&lifecycle.engine, &running, begin - 1).await {
             return;
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::command::{BODY_SIZE_MAX, SESSION_LIFETIME_MS_DEFAULT};
-use crate::host::HostConfig;
+use crate::mvcc::EngineConfig;
 
 /// Configuration of a node. It is the same for the first start and all later ones.
 #[derive(Clone, Debug)]
@@ -29,8 +29,8 @@ pub struct NodeConfig {
     pub limits: Limits,
     /// Amount of log that is kept.
     pub log: LogRetention,
-    /// Settings of the state machine's host.
-    pub host: HostConfig,
+    /// Settings of the MVCC engine, which has the state.
+    pub engine: EngineConfig,
     /// Lifetime of an unused session. It is fixed when the cluster is founded. Default: 24 h.
     pub session_lifetime: Duration,
 }
@@ -49,7 +49,7 @@ impl NodeConfig {
             lease_reads: false,
             limits: Limits::default(),
             log: LogRetention::default(),
-            host: HostConfig::default(),
+            engine: EngineConfig::default(),
             session_lifetime: Duration::from_millis(SESSION_LIFETIME_MS_DEFAULT),
         }
     }

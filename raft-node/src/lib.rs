@@ -3,7 +3,7 @@
 //! Modules, each of which uses only earlier ones:
 //! - `plant`, `config`, `outcome`: planted bugs, settings, and outcomes of requests
 //! - `observe`: what a node reports
-//! - `state`: the interface that users implement ([`machine`]), its [`host`], sessions and [`snapshot`]s
+//! - `state`: the interface that users implement ([`machine`]), its [`mvcc`], sessions and [`snapshot`]s
 //! - `storage`, `offline`, `probe`: log, identity, and all data of a node; the same for a stopped node, and for tests
 //! - `consensus`: rules that this crate adds to those of openraft
 //! - `bootstrap`, `startup`: the decision at a start, and its types for the program that runs the node
@@ -66,7 +66,7 @@ pub use requests::backup;
 #[doc(hidden)]
 pub use state::cluster_size::ClusterSize;
 pub use state::levels::SERVING_LEVEL;
-pub use state::{host, machine, snapshot};
+pub use state::{machine, mvcc, snapshot};
 pub use storage::StartError;
 
 /// The examples of the README are tests.

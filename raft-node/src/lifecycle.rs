@@ -57,7 +57,7 @@ use crate::observe::status::{Phase, StopReason};
 use crate::outcome::{Age, Hint};
 use crate::plant;
 use crate::repair::Repairer;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::levels::SERVING_LEVEL;
 use crate::storage::Storage;
 use crate::storage::identity::{Identity, NodeName};
@@ -68,7 +68,7 @@ use crate::types::raft_runtime::watch;
 use crate::types::{LogId, Member, TypeConfig};
 
 /// Handle of openraft.
-pub(crate) type RaftHandle = Raft<TypeConfig, AnyHost>;
+pub(crate) type RaftHandle = Raft<TypeConfig, AnyEngine>;
 
 /// Lifecycle of one node, with the parts that exist from its start to its end. Shared by everything that
 /// serves or uses the node.
@@ -80,7 +80,7 @@ pub(crate) struct Lifecycle {
     pub(crate) disk: Disk,
     pub(crate) space: Arc<DiskSpace>,
     pub(crate) log: LogStore,
-    pub(crate) host: AnyHost,
+    pub(crate) engine: AnyEngine,
     pub(crate) freshness: Arc<Freshness>,
     pub(crate) guard: RestartGuard,
     pub(crate) spans: Arc<Spans>,
@@ -241,14 +241,14 @@ impl Lifecycle {
         disk: Disk,
         storage: Storage,
     ) -> Self {
-        let Storage { identity, log, host } = storage;
+        let Storage { identity, log, engine } = storage;
         let (phase, _) = watch::Channel::channel(Phase::Forming { missing: Vec::new() });
         Self {
             start: Start {
                 at: runtime.now(),
                 process: runtime.random_u64(),
                 // After a crash, a young cluster has all its state in the log.
-                began_empty: host.cluster().is_none() && log.bounds().committed_end() == 0,
+                began_empty: engine.cluster().is_none() && log.bounds().committed_end() == 0,
                 log_end: log.bounds().last,
             },
             availability: Availability {
@@ -265,14 +265,14 @@ impl Lifecycle {
             findings: Findings::default(),
             repairer: Repairer::new(
                 &runtime,
-                host.stored_rows(),
+                engine.stored_rows(),
                 StoredLog::of(&log),
-                Arc::clone(host.damage()),
+                Arc::clone(engine.damage()),
             ),
             clock: ClusterClock::default(),
             runtime,
             config,
-            host,
+            engine,
             changed: tokio::sync::Mutex::new(None),
             options: Options::default(),
             space: Arc::new(DiskSpace::new(disk.clone())),
@@ -321,7 +321,7 @@ impl Lifecycle {
 
     /// Returns whether the applied state has a format level at which the node serves.
     pub(crate) fn has_serving_level(&self) -> bool {
-        self.host.level() >= SERVING_LEVEL
+        self.engine.level() >= SERVING_LEVEL
     }
 
     /// Returns whether the applied state is one of this node's cluster, and may be read.
@@ -334,10 +334,10 @@ impl Lifecycle {
         }
         let Some(running) = self.running() else { return false };
         let is_member =
-            self.has_serving_level() && self.host.membership().get_node(&running.name.id).is_some();
+            self.has_serving_level() && self.engine.membership().get_node(&running.name.id).is_some();
         // A founder is a member from the first entry on, however much the others have written without it.
         let has_caught_up =
-            !self.start.began_empty || matches!(self.age(self.host.applied().index()), Age::AtMost(_));
+            !self.start.began_empty || matches!(self.age(self.engine.applied().index()), Age::AtMost(_));
         self.availability.has_had_data.fetch_or(is_member && has_caught_up, Ordering::Relaxed);
         is_member && has_caught_up
     }
@@ -386,7 +386,7 @@ impl Lifecycle {
         let mut phase = self.phase();
         let paused = async {
             self.runtime.sleep(time).await;
-            self.host.between_rounds().await;
+            self.engine.between_rounds().await;
         };
         tokio::select! {
             biased;
@@ -438,7 +438,7 @@ impl Lifecycle {
     /// Stops the node because its disk or its state failed.
     pub(crate) fn fail(&self, reason: impl fmt::Display) {
         // An error that has passed through openraft is only a text, but its cause was reported or has poisoned the store.
-        let damage = self.host.damage();
+        let damage = self.engine.damage();
         if let Err(error) = self.disk.store.value_space().and_then(|_| self.disk.store.check_files()) {
             damage.report(&error);
         }
@@ -472,7 +472,7 @@ impl Lifecycle {
     /// Returns whether the applied state is at most [`SILENCE_MAX`] old, plus a round trip if members are far
     /// apart. The state of a working follower is already two round trips old.
     pub(crate) fn hears_leader(&self) -> bool {
-        let applied = self.host.applied().index();
+        let applied = self.engine.applied().index();
         let freshness = self.updated_freshness();
         let is_within = |limit| freshness.is_within(limit, self.runtime.boot_time(), applied);
         // Most requests of clients ask this, so the usual case does not look at the distance.
@@ -482,31 +482,31 @@ impl Lifecycle {
 
     /// Returns the highest format level to which this node agrees. A hold cannot undo what the cluster has reached.
     pub(crate) fn level_allowed(&self) -> u8 {
-        let supported = self.host.machine.level_max();
-        self.options.level_hold.get().map_or(supported, |held| supported.min(self.host.level().max(*held)))
+        let supported = self.engine.machine.level_max();
+        self.options.level_hold.get().map_or(supported, |held| supported.min(self.engine.level().max(*held)))
     }
 
     /// Returns the cluster clock in milliseconds for a proposal of this leader.
     pub(crate) fn clock_ms(&self, running: &Running) -> u64 {
-        if self.host.level() == 0 {
+        if self.engine.level() == 0 {
             // There is no clock yet. It begins with this entry, which founds the cluster or raises its level.
             return 0;
         }
         let term = running.metrics.borrow_watched().vote.leader_id.term;
-        let applied = self.host.applied();
+        let applied = self.engine.applied();
         if self.lacks_majority() {
             // Clients are held back, so their leases and sessions must not run down.
             return applied.time_ms;
         }
         // No renewal is answered while a bulk removal is being applied, so that time must not count for leases.
-        let now = self.runtime.now() - self.host.settling_time();
-        let allows_long_step = || matches!(self.host.due_ms(), Ok(None));
+        let now = self.runtime.now() - self.engine.settling_time();
+        let allows_long_step = || matches!(self.engine.due_ms(), Ok(None));
         self.clock.read(now, term, (applied.term(), applied.time_ms), allows_long_step)
     }
 
     /// Returns the cluster clock as any node can estimate it between entries.
     pub(crate) fn estimate_clock_ms(&self) -> u64 {
-        let applied = self.host.applied();
+        let applied = self.engine.applied();
         applied.time_ms + self.clock.lag(self.runtime.now(), applied.index()).as_millis() as u64
     }
 

@@ -38,12 +38,12 @@ use crate::backup::{self, Backup};
 use crate::command::Reply;
 use crate::config::{CONFIGURED_ID_MAX, NodeConfig};
 use crate::disk::{Disk, Space};
-use crate::host::{
-    Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
-};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::machine::{HistoryLimits, RowsRead, StateMachine, VersionsRead};
+use crate::mvcc::{
+    Applied, Compacted, Export, HistoryUse, Pin, PinError, RowChange, RowRange, WaitError, Watch,
+};
 use crate::network::{Network, method};
 use crate::observe::measure::{Events, MemberTraffic};
 use crate::observe::spans::Spans;
@@ -116,7 +116,7 @@ impl<S: StateMachine> Boot<S> {
             &disk,
             machine,
             config.id,
-            config.host.clone(),
+            config.engine.clone(),
             settings.memory,
             settings.home.clone(),
         )
@@ -150,7 +150,7 @@ impl<S: StateMachine> Boot<S> {
     /// Counts repairs that were made before this start.
     #[doc(hidden)]
     pub fn count_repairs(&self, count: u64) {
-        self.lifecycle.host.damage().count_repairs(count);
+        self.lifecycle.engine.damage().count_repairs(count);
     }
 
     /// Returns the methods for other nodes, below `raft`, which must be merged into the services of the
@@ -202,7 +202,7 @@ impl<S: StateMachine> Node<S> {
     pub fn status(&self) -> Status {
         let identity = self.lifecycle.identity();
         let phase = self.lifecycle.phase().borrow_watched().clone();
-        let applied = self.lifecycle.host.applied();
+        let applied = self.lifecycle.engine.applied();
         let mut status = Status {
             id: identity.id,
             incarnation: identity.incarnation,
@@ -215,7 +215,7 @@ impl<S: StateMachine> Node<S> {
             committed: None,
             applied: applied.log_id.map(LogPosition::of),
             state_hash: applied.state_hash,
-            sessions: self.lifecycle.host.sessions().sessions,
+            sessions: self.lifecycle.engine.sessions().sessions,
             snapshot: None,
             purged: None,
             members: Vec::new(),
@@ -324,7 +324,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the events since the start.
     pub fn events(&self) -> Events {
-        Events { saves: self.lifecycle.host.save_times(), ..self.lifecycle.log.events() }
+        Events { saves: self.lifecycle.engine.save_times(), ..self.lifecycle.log.events() }
     }
 
     /// Takes a sample for [`Node::member_traffic`]. Call it about once a second: a connection that is closed loses its
@@ -357,7 +357,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the number of versioned rows that exist, in constant time.
     #[doc(hidden)]
     pub fn row_count(&self) -> usize {
-        self.lifecycle.host.row_count()
+        self.lifecycle.engine.row_count()
     }
 
     /// Returns the number of proposals that are not answered yet.
@@ -478,7 +478,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Opens a session. Repeated calls with the same `nonce` return the same session.
     pub async fn open_session(&self, nonce: u128, deadline: Instant) -> OpenOutcome {
-        if !sessions::has_memory_for(&self.lifecycle.host, nonce) {
+        if !sessions::has_memory_for(&self.lifecycle.engine, nonce) {
             return OpenOutcome::SessionsFull;
         }
         match self.settle(ClientCommand::Open { nonce }, deadline).await {
@@ -497,13 +497,13 @@ impl<S: StateMachine> Node<S> {
         nonce: u128,
         deadline: Instant,
     ) -> (OpenOutcome, Duration) {
-        let (nonce, lifetime) = sessions::place(&self.lifecycle.host, nonce);
+        let (nonce, lifetime) = sessions::place(&self.lifecycle.engine, nonce);
         (self.open_session(nonce, deadline).await, lifetime)
     }
 
     /// Returns the nonce with which a session was opened, as far as this node has applied the log.
     pub fn session_nonce(&self, session: u64) -> Option<u128> {
-        self.lifecycle.host.look_at_sessions(|table| table.find(session).map(|session| session.nonce))
+        self.lifecycle.engine.look_at_sessions(|table| table.find(session).map(|session| session.nonce))
     }
 
     /// Returns the size of the session table, and up to `count` sessions, starting with the one unused for
@@ -592,18 +592,18 @@ impl<S: StateMachine> Node<S> {
     /// Returns the approximate memory use in bytes of the index of versioned rows. It is about the same on
     /// all nodes, and grows with the number and size of the keys.
     pub fn index_size(&self) -> usize {
-        self.lifecycle.host.index_size()
+        self.lifecycle.engine.index_size()
     }
 
     /// Returns the size in bytes of the keys and values of the versioned rows that exist.
     #[doc(hidden)]
     pub fn content_size(&self) -> u64 {
-        self.lifecycle.host.content_size()
+        self.lifecycle.engine.content_size()
     }
 
     /// Returns the format level of the applied state. The node takes writes and linearizable reads from [`SERVING_LEVEL`] on.
     pub fn level(&self) -> u8 {
-        self.lifecycle.host.level()
+        self.lifecycle.engine.level()
     }
 
     /// Sets the limits of the cluster's history while this node is the leader. Only the
@@ -629,12 +629,12 @@ impl<S: StateMachine> Node<S> {
     /// Returns the size of the history, and what limits it.
     #[doc(hidden)]
     pub fn history_use(&self) -> HistoryUse {
-        self.lifecycle.host.history_use()
+        self.lifecycle.engine.history_use()
     }
 
     /// Returns the limits of the cluster's history.
     pub fn history_limits(&self) -> HistoryLimits {
-        self.lifecycle.host.history_limits()
+        self.lifecycle.engine.history_limits()
     }
 
     /// Returns the level that [`Boot::hold_level`] has set.
@@ -681,9 +681,10 @@ impl<S: StateMachine> Node<S> {
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T> + Send,
     ) -> Result<Read<T>, ReadError> {
         let torn = self.prepare_read(consistency, deadline).await?;
-        let (value, applied) = self.lifecycle.host.read_versions(|rows, applied| (read(rows), *applied));
-        let value =
-            value.inspect_err(|error| self.lifecycle.host.damage().report(error)).map_err(ReadError::Disk)?;
+        let (value, applied) = self.lifecycle.engine.read_versions(|rows, applied| (read(rows), *applied));
+        let value = value
+            .inspect_err(|error| self.lifecycle.engine.damage().report(error))
+            .map_err(ReadError::Disk)?;
         Ok(self.finish_read(consistency, value, torn.unwrap_or(applied)))
     }
 
@@ -696,7 +697,7 @@ impl<S: StateMachine> Node<S> {
         &self,
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
     ) -> std::io::Result<T> {
-        self.look(|rows, _| read(rows)).inspect_err(|error| self.lifecycle.host.damage().report(error))
+        self.look(|rows, _| read(rows)).inspect_err(|error| self.lifecycle.engine.damage().report(error))
     }
 
     /// Makes stale reads include a write that another node has just answered for this one, outside [`Node::write`].
@@ -724,7 +725,7 @@ impl<S: StateMachine> Node<S> {
         if !plant::READ_TORN.is_planted() {
             return Ok(None);
         }
-        let torn = self.lifecycle.host.applied();
+        let torn = self.lifecycle.engine.applied();
         self.lifecycle.runtime.sleep(Duration::from_millis(2)).await;
         Ok(Some(torn))
     }
@@ -741,13 +742,13 @@ impl<S: StateMachine> Node<S> {
     /// Calls `look` with the rows and the watermark of the state that this node has applied. No entry is
     /// applied in the meantime, so keep it short.
     pub fn look<R>(&self, look: impl FnOnce(&dyn VersionsRead, &Applied) -> R) -> R {
-        self.lifecycle.host.read_versions(look)
+        self.lifecycle.engine.read_versions(look)
     }
 
     /// Pins the revision of the state that this node has applied. Must not be called inside a read.
     #[doc(hidden)]
     pub fn pin(&self) -> Pin {
-        self.lifecycle.host.pin()
+        self.lifecycle.engine.pin()
     }
 
     /// Pins a revision, which may be one that this node has not reached yet. Must not be called inside a read.
@@ -756,7 +757,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the revision is not in the history.
     #[doc(hidden)]
     pub fn pin_at(&self, revision: u64) -> Result<Pin, Compacted> {
-        self.lifecycle.host.pin_at(revision)
+        self.lifecycle.engine.pin_at(revision)
     }
 
     /// Pins the changes after a revision, for a reader that can do without the state at that revision
@@ -766,7 +767,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if some of the changes are not known.
     #[doc(hidden)]
     pub fn pin_changes_after(&self, revision: u64) -> Result<Pin, Compacted> {
-        self.lifecycle.host.pin_changes_after(revision)
+        self.lifecycle.engine.pin_changes_after(revision)
     }
 
     /// As [`Node::look`], with a history that reaches back to `pin` at least.
@@ -779,9 +780,9 @@ impl<S: StateMachine> Node<S> {
         pin: &Pin,
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
     ) -> Result<T, PinError> {
-        let found = self.lifecycle.host.read_pinned(pin, read);
+        let found = self.lifecycle.engine.read_pinned(pin, read);
         if let Err(PinError::Disk(error)) = &found {
-            self.lifecycle.host.damage().report(error);
+            self.lifecycle.engine.damage().report(error);
         }
         found
     }
@@ -797,15 +798,15 @@ impl<S: StateMachine> Node<S> {
         revision: u64,
         each: impl FnMut(&RowChange) -> ControlFlow<()>,
     ) -> Result<u64, Compacted> {
-        self.lifecycle.host.changes(revision, each)
+        self.lifecycle.engine.changes(revision, each)
     }
 
     /// Starts to wait for a change of `rows` after `revision`. A caller that then checks the
     /// [changes](Self::changes) and finds none will not miss any. Returns `None` if
-    /// [`WATCHES_MAX`](crate::host::WATCHES_MAX) watches are already waiting.
+    /// [`WATCHES_MAX`](crate::mvcc::WATCHES_MAX) watches are already waiting.
     pub fn watch(&self, rows: RowRange, revision: u64) -> Option<Watch<'_>> {
         self.note_watchers();
-        self.lifecycle.host.watch(rows, revision)
+        self.lifecycle.engine.watch(rows, revision)
     }
 
     /// Returns whether this node heard from a leader within the last second, plus a round trip if members
@@ -820,7 +821,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if too many callers are waiting.
     #[doc(hidden)]
     pub async fn wait_applied(&self, index: u64) -> Result<(), WaitError> {
-        self.lifecycle.host.wait_applied(index).await
+        self.lifecycle.engine.wait_applied(index).await
     }
 
     /// Changes the membership or the leader. Waits for a leader if there is none. Returns the id of the new
@@ -840,7 +841,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the [id of the member](crate::RosterMember::id) to which a node belongs. Cheap.
     pub fn member_id(&self, node: u64) -> u64 {
-        self.lifecycle.host.member_id(node)
+        self.lifecycle.engine.member_id(node)
     }
 
     /// Sets the name and the URLs of this node, which it writes to the log. Only the first call has an effect.
@@ -892,7 +893,7 @@ impl<S: StateMachine> Node<S> {
     /// Fails if the disk does.
     #[doc(hidden)]
     pub async fn export_own(&self) -> Result<Export, ReadError> {
-        self.enter(async { self.lifecycle.host.snapshots.export().await.map_err(ReadError::Disk) }).await
+        self.enter(async { self.lifecycle.engine.snapshots.export().await.map_err(ReadError::Disk) }).await
     }
 
     /// Returns up to `length` bytes at `offset` of a snapshot that [`Node::backup`] returned. Returns no
@@ -901,7 +902,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails with `NotFound` if newer snapshots have replaced it; otherwise with the error of the disk.
     pub fn read_backup(&self, name: &str, offset: u64, length: usize) -> std::io::Result<Bytes> {
-        self.lifecycle.host.snapshots.read(name, offset, length)
+        self.lifecycle.engine.snapshots.read(name, offset, length)
     }
 
     /// Stops the node: refuses new requests, waits for open proposals and transfers leadership for at most
@@ -932,12 +933,12 @@ impl<S: StateMachine> Node<S> {
                 tracing::warn!("raft had already ended before the shutdown");
             }
         }
-        let saved = lifecycle.host.save();
+        let saved = lifecycle.engine.save();
         if let Err(error) = lifecycle.log.sync().await {
             return lifecycle.fail(error);
         }
         let copied = match saved {
-            Ok(()) => lifecycle.host.copy_index(deadline).await,
+            Ok(()) => lifecycle.engine.copy_index(deadline).await,
             Err(error) => Err(error),
         };
         if let Err(error) = copied {

@@ -25,12 +25,12 @@ use rpc_core::runtime::Runtime;
 #[doc(hidden)]
 pub use self::salvage::{Losses, salvage, salvageable_end};
 use crate::disk::{Disk, Files};
-use crate::host::{Host, HostConfig};
 use crate::machine::StateMachine;
+use crate::mvcc::{Engine, EngineConfig};
 use crate::observe::status::{LogPosition, Vote};
 pub use crate::snapshot::SnapshotStream;
 use crate::snapshot::{self, SUFFIX_DONE, SnapshotFile, SnapshotInput, SnapshotReader};
-use crate::state::any_machine::{AnyHost, AnyMachine};
+use crate::state::any_machine::{AnyEngine, AnyMachine};
 use crate::state::entry::{EntryContent, Order};
 pub use crate::state::head::REVISION_STEP;
 use crate::storage::ancestry::{Ancestry, Inherited, Predecessor, Source};
@@ -93,7 +93,7 @@ pub struct SnapshotSummary {
     pub applied: Option<LogPosition>,
     /// Revision of that entry.
     pub revision: u64,
-    /// Time of the state, as in [`crate::host::Applied`].
+    /// Time of the state, as in [`crate::mvcc::Applied`].
     pub time_ms: u64,
     /// Number of rows, including those of sessions.
     pub rows: u64,
@@ -131,10 +131,10 @@ pub async fn inspect<S: StateMachine>(
     disk: &Disk,
     machine: Arc<S>,
 ) -> Result<Inspection, StartError> {
-    let Storage { identity, log, mut host } = Storage::open_existing(runtime, disk, machine)?;
+    let Storage { identity, log, mut engine } = Storage::open_existing(runtime, disk, machine)?;
     let bounds = log.bounds();
-    apply(&mut host, &log, bounds.committed_end()).await.map_err(StartError::from_io)?;
-    let state = summary(&host).map_err(StartError::from_io)?;
+    apply(&mut engine, &log, bounds.committed_end()).await.map_err(StartError::from_io)?;
+    let state = summary(&engine).map_err(StartError::from_io)?;
     let mut snapshots = Vec::new();
     for name in snapshot::finished(disk.files.as_ref()).map_err(StartError::Disk)? {
         let name = name.with(SUFFIX_DONE);
@@ -165,10 +165,10 @@ pub async fn history(
     copy: &Disk,
     machine: Arc<dyn StateMachine>,
 ) -> Result<History, StartError> {
-    let Storage { identity, log, mut host } = Storage::open_existing(runtime, copy, machine)?;
+    let Storage { identity, log, mut engine } = Storage::open_existing(runtime, copy, machine)?;
     log.committed().store(u64::MAX, Ordering::Relaxed);
-    apply(&mut host, &log, u64::MAX).await.map_err(StartError::from_io)?;
-    let head = host.head();
+    apply(&mut engine, &log, u64::MAX).await.map_err(StartError::from_io)?;
+    let head = engine.head();
     let has_forked = matches!(identity.transit, Some(Transit::Departed(_)));
     Ok(History {
         cluster: identity.cluster,
@@ -180,7 +180,7 @@ pub async fn history(
         log_end: head.last_applied.filter(|_| !has_forked),
         revision: head.revision(),
         has_unapplied: false,
-        evidence: Evidence::Contents(host.contents().map_err(StartError::from_io)?),
+        evidence: Evidence::Contents(engine.contents().map_err(StartError::from_io)?),
     })
 }
 
@@ -360,9 +360,9 @@ async fn restore_input(
     machine: Arc<dyn StateMachine>,
     founder: &Founder,
 ) -> Result<Founded, StartError> {
-    let host = empty(runtime, disk, machine)?;
-    host.snapshots.load(snapshot.into()).await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, &[], Basis::Snapshot).await.map_err(StartError::from_io)
+    let engine = empty(runtime, disk, machine)?;
+    engine.snapshots.load(snapshot.into()).await.map_err(StartError::from_io)?;
+    establish(runtime, disk, engine, founder, &[], Basis::Snapshot).await.map_err(StartError::from_io)
 }
 
 /// Initializes an empty disk for the founder of a new cluster, with the rows that `machine` makes of these
@@ -390,7 +390,7 @@ pub struct Importer<'a> {
     runtime: &'a Runtime,
     disk: &'a Disk,
     founder: &'a Founder,
-    host: AnyHost,
+    engine: AnyEngine,
 }
 
 impl<'a> Importer<'a> {
@@ -405,11 +405,11 @@ impl<'a> Importer<'a> {
         revision: u64,
         founder: &'a Founder,
     ) -> Result<Self, StartError> {
-        let host = empty(runtime, disk, machine)?;
+        let engine = empty(runtime, disk, machine)?;
         // The entry that raises the level counts as a revision.
-        host.begin_after(revision.saturating_sub(1)).map_err(StartError::from_io)?;
-        let raise = Order::Raise { level: host.machine.level_max() };
-        let mut importer = Self { runtime, disk, founder, host };
+        engine.begin_after(revision.saturating_sub(1)).map_err(StartError::from_io)?;
+        let raise = Order::Raise { level: engine.machine.level_max() };
+        let mut importer = Self { runtime, disk, founder, engine };
         importer.apply_orders([Ok(raise)].into_iter()).await?;
         Ok(importer)
     }
@@ -424,7 +424,7 @@ impl<'a> Importer<'a> {
     ) -> Result<(), StartError> {
         self.apply_orders(commands.map(|command| command.map(|body| Order::Submit { wall_ms: 0, body })))
             .await?;
-        self.host.forget_history().map_err(StartError::from_io)
+        self.engine.forget_history().map_err(StartError::from_io)
     }
 
     /// Marks the disk as the founder's. The founder adds the nodes at the addresses `awaited` once they run.
@@ -434,8 +434,8 @@ impl<'a> Importer<'a> {
     pub async fn finish(mut self, awaited: &[String]) -> Result<Founded, StartError> {
         // The id of a member is made of the index of an entry. These entries change nothing.
         self.apply_orders(awaited.iter().map(|_| Ok(Order::Retain(None)))).await?;
-        let Self { runtime, disk, founder, host } = self;
-        establish(runtime, disk, host, founder, awaited, Basis::Import).await.map_err(StartError::from_io)
+        let Self { runtime, disk, founder, engine } = self;
+        establish(runtime, disk, engine, founder, awaited, Basis::Import).await.map_err(StartError::from_io)
     }
 
     async fn apply_orders(
@@ -443,13 +443,13 @@ impl<'a> Importer<'a> {
         orders: impl Iterator<Item = io::Result<Order>> + Send,
     ) -> Result<(), StartError> {
         let leader = LeaderIdOf::<TypeConfig> { term: 1, node_id: self.founder.id };
-        let first = self.host.applied().index().unwrap_or(0) + 1;
+        let first = self.engine.applied().index().unwrap_or(0) + 1;
         let entries = (first..).zip(orders).map(move |(index, order)| {
             let content = EntryContent::encode_order(&order?, 0).map_err(io::Error::other)?;
             let payload = EntryPayload::Normal(Proposal(content));
             Ok((EntryOf::<TypeConfig>::new(LogId::new(leader, index), payload), None))
         });
-        self.host.apply(stream::iter(entries)).await.map_err(StartError::from_io)
+        self.engine.apply(stream::iter(entries)).await.map_err(StartError::from_io)
     }
 }
 
@@ -468,22 +468,22 @@ pub async fn recover<S: StateMachine>(
 ) -> Result<Founded, StartError> {
     let machine: Arc<dyn StateMachine> = machine;
     let old = Storage::open_existing(runtime, old, Arc::clone(&machine))?;
-    let mut host = empty(runtime, disk, machine)?;
+    let mut engine = empty(runtime, disk, machine)?;
     let copied = async {
-        copy_state(&old.host, &host, disk).await?;
-        apply(&mut host, &old.log, old.log.bounds().committed_end()).await?;
-        let committed = host.applied().revision;
-        apply(&mut host, &old.log, u64::MAX).await?;
-        Ok(Basis::Log { uncommitted_count: host.applied().revision - committed })
+        copy_state(&old.engine, &engine, disk).await?;
+        apply(&mut engine, &old.log, old.log.bounds().committed_end()).await?;
+        let committed = engine.applied().revision;
+        apply(&mut engine, &old.log, u64::MAX).await?;
+        Ok(Basis::Log { uncommitted_count: engine.applied().revision - committed })
     };
     let basis = copied.await.map_err(StartError::from_io)?;
-    establish(runtime, disk, host, founder, &[], basis).await.map_err(StartError::from_io)
+    establish(runtime, disk, engine, founder, &[], basis).await.map_err(StartError::from_io)
 }
 
 /// Copies the state of `old` to the empty `host`, which is on `disk`.
-async fn copy_state(old: &AnyHost, host: &AnyHost, disk: &Disk) -> io::Result<()> {
+async fn copy_state(old: &AnyEngine, engine: &AnyEngine, disk: &Disk) -> io::Result<()> {
     let file = old.snapshots.cut()?.write(&disk.files).await?;
-    host.snapshots.load(file.clone().into()).await?;
+    engine.snapshots.load(file.clone().into()).await?;
     disk.files.remove(&file.offer().name)
 }
 
@@ -505,7 +505,7 @@ enum Basis {
 async fn establish(
     runtime: &Runtime,
     disk: &Disk,
-    host: AnyHost,
+    engine: AnyEngine,
     founder: &Founder,
     awaited: &[String],
     basis: Basis,
@@ -514,21 +514,21 @@ async fn establish(
     let mut identity = Identity::draw(runtime, founder.id);
     identity.cluster = Some(cluster);
     let member = Member { incarnation: identity.incarnation, address: founder.address.clone() };
-    let before = host.head();
-    let contents = host.contents()?;
+    let before = engine.head();
+    let contents = engine.contents()?;
     let inherited = match basis {
         Basis::Snapshot | Basis::Import => Some(Inherited { contents, uncommitted_count: 0 }),
         Basis::Log { uncommitted_count } => Some(Inherited { contents, uncommitted_count }),
         Basis::Salvage => None,
     };
     let step = revisions_to_skip(before.revision(), runtime.wall_ms());
-    let last = host.establish_anew(cluster, step, (founder.id, member), awaited)?;
+    let last = engine.establish_anew(cluster, step, (founder.id, member), awaited)?;
     // The lost members may have given uncommitted revisions to other changes.
     if !matches!(basis, Basis::Snapshot | Basis::Log { uncommitted_count: 0 }) {
-        host.forget_history()?;
+        engine.forget_history()?;
     }
     // The sessions are gone by now, so the hash covers only what the new cluster has.
-    let after = host.head();
+    let after = engine.head();
     let source = Source { cluster: before.cluster, revision: before.revision(), digest: after.rows_hash };
     identity.ancestry = Some(Ancestry {
         source: Some(source),
@@ -543,7 +543,7 @@ async fn establish(
     log::begin_behind(&*disk.store, last, founder.id)?;
     disk.store.sync().await?;
     identity.store(disk).await?;
-    let StateSummary { rows, revision, .. } = summary(&host)?;
+    let StateSummary { rows, revision, .. } = summary(&engine)?;
     Ok(Founded { cluster, index: last.index, revision, rows })
 }
 
@@ -569,14 +569,14 @@ fn least_revision(wall_ms: u64) -> u64 {
 }
 
 /// Applies the entries of `log` after the state and before `end`.
-async fn apply(host: &mut AnyHost, log: &LogStore, end: u64) -> io::Result<()> {
-    let next = host.applied().index().map_or(0, |index| index + 1);
+async fn apply(engine: &mut AnyEngine, log: &LogStore, end: u64) -> io::Result<()> {
+    let next = engine.applied().index().map_or(0, |index| index + 1);
     let mut log = log.clone();
     let tail = log.entries_stream(next..end.max(next)).await;
-    host.apply(tail.map(|entry| entry.map(|entry| (entry, None)))).await
+    engine.apply(tail.map(|entry| entry.map(|entry| (entry, None)))).await
 }
 
-fn empty(runtime: &Runtime, disk: &Disk, machine: Arc<dyn StateMachine>) -> Result<AnyHost, StartError> {
+fn empty(runtime: &Runtime, disk: &Disk, machine: Arc<dyn StateMachine>) -> Result<AnyEngine, StartError> {
     let trees = disk.store.trees().map_err(StartError::from_io)?;
     if !trees.is_empty() || !disk.files.list().map_err(StartError::Disk)?.is_empty() {
         return Err(StartError::Disk(io::Error::new(
@@ -585,13 +585,13 @@ fn empty(runtime: &Runtime, disk: &Disk, machine: Arc<dyn StateMachine>) -> Resu
         )));
     }
     // No client reads this state, so its index need not keep many values.
-    let config = HostConfig { snapshot_undo_bytes_max: 16 << 20, ..HostConfig::default() };
-    Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), config).map_err(StartError::from_io)
+    let config = EngineConfig { snapshot_undo_bytes_max: 16 << 20, ..EngineConfig::default() };
+    Engine::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), config).map_err(StartError::from_io)
 }
 
-fn summary(host: &AnyHost) -> io::Result<StateSummary> {
-    let applied = host.applied();
-    let membership = host.membership();
+fn summary(engine: &AnyEngine) -> io::Result<StateSummary> {
+    let applied = engine.applied();
+    let membership = engine.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
     let members =
         membership.nodes().map(|(id, member)| (*id, member.address.clone(), voters.contains(id))).collect();
@@ -599,8 +599,8 @@ fn summary(host: &AnyHost) -> io::Result<StateSummary> {
         applied: applied.log_id.map(LogPosition::of),
         revision: applied.revision,
         state_hash: applied.state_hash,
-        rows: host.verify_rows()?,
-        sessions: host.sessions().sessions,
+        rows: engine.verify_rows()?,
+        sessions: engine.sessions().sessions,
         members,
     })
 }

@@ -16,7 +16,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use self::donors::{Donors, ItemName};
 use crate::config::NodeConfig;
-use crate::host::{DamagedRow, Items, StoredRows};
+use crate::mvcc::{DamagedRow, Items, StoredRows};
 use crate::state::damage::{DamageReports, Suspect};
 use crate::state::thread_pool::ThreadPool;
 use crate::storage::identity::NodeName;

@@ -118,7 +118,7 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
                 lifecycle.identify_caller(ctx);
                 let level = lifecycle.level_allowed();
                 let program_level =
-                    Some(lifecycle.host.machine.level_max()).filter(|supported| *supported > level);
+                    Some(lifecycle.engine.machine.level_max()).filter(|supported| *supported > level);
                 Ok::<_, Denied>(Supported {
                     incarnation: lifecycle.identity().incarnation,
                     level,
@@ -141,7 +141,7 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
                 let proposals = proposals.ok_or(Denied::NotRunning)?;
                 let answers = asks.iter().map(|Ask(command)| proposals.propose(command, ctx.deadline));
                 let answers = join_all(answers).await;
-                let state = called.lifecycle.host.applied();
+                let state = called.lifecycle.engine.applied();
                 Ok(answers.into_iter().map(|answer| AskAnswer::new(answer, state)).collect::<Vec<_>>())
             }
         }
@@ -152,7 +152,7 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
             let span = called.lifecycle.spans.begin(|| served_for(method::ASK, &ctx));
             let answer = proposals.ok_or(Denied::NotRunning)?.propose(&command, ctx.deadline).await;
             span.end(word_of(&answer));
-            Ok(AskAnswer::new(answer, called.lifecycle.host.applied()))
+            Ok(AskAnswer::new(answer, called.lifecycle.engine.applied()))
         }
     });
     let methods =
@@ -180,15 +180,15 @@ fn services_beside(copies: Services, lifecycle: Weak<Lifecycle>, proposals: Weak
                 .await)
         });
     let methods = served
-        .serve(methods, method::MARKS, |_, called, ()| async move { Ok(called.lifecycle.host.marks()) });
+        .serve(methods, method::MARKS, |_, called, ()| async move { Ok(called.lifecycle.engine.marks()) });
     let methods = served.serve(methods, method::SPACE, |_, called, ()| async move {
         called.lifecycle.space.check();
         let shortage = called.lifecycle.space.shortage();
         Ok(shortage.map(|space| Shortage { free: space.free, reserve: space.reserve() }))
     });
     let methods = served.serve(methods, method::HISTORY_BUDGET, |_, called, ()| async move {
-        let Lifecycle { options, disk, host, .. } = &*called.lifecycle;
-        Ok(options.history.budget(disk, host))
+        let Lifecycle { options, disk, engine, .. } = &*called.lifecycle;
+        Ok(options.history.budget(disk, engine))
     });
     let methods = served.serve(methods, method::WATCHED, |_, called, ()| async move {
         called.running.network.watched_at(called.header.from.id);
@@ -402,7 +402,7 @@ impl Served {
                 let incoming = Arc::clone(&begun);
                 async move {
                     called.check_disk()?;
-                    incoming.begin(&called.lifecycle.host, offer).await
+                    incoming.begin(&called.lifecycle.engine, offer).await
                 }
             });
         let services = self.serve(services, method::SNAPSHOT_PART, move |_, called, part: SnapshotPart| {
@@ -426,7 +426,7 @@ impl Served {
                 if own <= vote {
                     // openraft answers immediately if it knows that the entries of the snapshot are committed,
                     // even before they are applied.
-                    called.lifecycle.host.wait_applied(index).await.map_err(|_| Denied::NotRunning)?;
+                    called.lifecycle.engine.wait_applied(index).await.map_err(|_| Denied::NotRunning)?;
                 }
                 Ok(Ballot::from(own))
             }

@@ -1,4 +1,4 @@
-//! Replicated state: the state machine of the user, its host, the session table, and snapshots of all of it.
+//! Replicated state: the state machine of the user, its engine, the session table, and snapshots of all of it.
 //!
 //! Nothing here knows leadership, networks or the log.
 
@@ -11,10 +11,10 @@ pub(crate) mod entry;
 pub(crate) mod hash;
 pub(crate) mod head;
 pub(crate) mod history_limits;
-pub mod host;
 pub(crate) mod levels;
 pub mod machine;
 pub(crate) mod memory;
+pub mod mvcc;
 pub(crate) mod newer_format;
 pub(crate) mod registry;
 pub(crate) mod retention;

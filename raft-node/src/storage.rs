@@ -13,9 +13,9 @@ use self::identity::{Home, Identity, IdentityError, Transit};
 use self::log::LogStore;
 use self::log::record::{decode_meta, encode_meta};
 use crate::disk::{Disk, Files};
-use crate::host::{Host, HostConfig, MemoryLimits};
 use crate::machine::StateMachine;
-use crate::state::any_machine::{AnyHost, AnyMachine};
+use crate::mvcc::{Engine, EngineConfig, MemoryLimits};
+use crate::state::any_machine::{AnyEngine, AnyMachine};
 
 pub(crate) mod ancestry;
 pub(crate) mod damage_mark;
@@ -33,7 +33,7 @@ pub(crate) mod survey;
 pub(crate) struct Storage {
     pub(crate) identity: Identity,
     pub(crate) log: LogStore,
-    pub(crate) host: AnyHost,
+    pub(crate) engine: AnyEngine,
 }
 
 impl Storage {
@@ -47,7 +47,7 @@ impl Storage {
         disk: &Disk,
         machine: Arc<dyn StateMachine>,
         configured: u64,
-        mut host: HostConfig,
+        mut engine: EngineConfig,
         memory: MemoryLimits,
         home: Option<Home>,
     ) -> Result<Self, StartError> {
@@ -65,12 +65,12 @@ impl Storage {
         }
         check_not_refused(disk).map_err(StartError::from_io)?;
         let was_damaged = damage_mark::is_set(&*disk.files);
-        host.verify |= was_damaged;
+        engine.verify |= was_damaged;
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
-        let host =
-            Host::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), host, memory)
+        let engine =
+            Engine::open_on_threads(disk.clone(), AnyMachine::new(machine), runtime.clone(), engine, memory)
                 .await;
-        let storage = Self::of(identity, log, host.map_err(StartError::from_io)?)?;
+        let storage = Self::of(identity, log, engine.map_err(StartError::from_io)?)?;
         if was_damaged {
             damage_mark::clear(&*disk.files).map_err(StartError::Disk)?;
         }
@@ -89,8 +89,9 @@ impl Storage {
         let missing = || StartError::Disk(io::Error::new(io::ErrorKind::NotFound, "there is no node's data"));
         let identity = Self::identity(disk)?.ok_or_else(missing)?;
         let log = LogStore::open(disk.clone(), runtime).map_err(StartError::from_io)?;
-        let host = Host::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), HostConfig::default());
-        Self::of(identity, log, host.map_err(StartError::from_io)?)
+        let engine =
+            Engine::open(disk.clone(), AnyMachine::new(machine), runtime.clone(), EngineConfig::default());
+        Self::of(identity, log, engine.map_err(StartError::from_io)?)
     }
 
     /// Loads the identity. It is written before all other data, so a disk without it must be empty.
@@ -105,14 +106,14 @@ impl Storage {
         Ok(identity)
     }
 
-    fn of(identity: Identity, log: LogStore, host: AnyHost) -> Result<Self, StartError> {
-        log.follow(host.follow(log.committed()));
-        log.report_to(Arc::clone(host.damage()));
-        host.time_rounds(Arc::clone(log.timings()));
-        if host.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
+    fn of(identity: Identity, log: LogStore, engine: AnyEngine) -> Result<Self, StartError> {
+        log.follow(engine.follow(log.committed()));
+        log.report_to(Arc::clone(engine.damage()));
+        engine.time_rounds(Arc::clone(log.timings()));
+        if engine.cluster().is_some_and(|cluster| Some(cluster) != identity.cluster) {
             return Err(StartError::Damaged("state and identity belong to different clusters".to_owned()));
         }
-        Ok(Self { identity, log, host })
+        Ok(Self { identity, log, engine })
     }
 }
 

@@ -273,7 +273,7 @@ impl SimCluster {
         let members = self.nodes.iter().map(|node| (*node, address(*node).to_string())).collect();
         let mut config = NodeConfig::new(node, members);
         config.lease_reads = self.options.lease_reads;
-        config.host.unsaved_size_max = self.unsaved_size_max;
+        config.engine.unsaved_size_max = self.unsaved_size_max;
         (config.log.entries_max, config.log.entries) = self.log_kept;
         *self.state().generations.entry(node).or_default() += 1;
         if self.options.has_ports {

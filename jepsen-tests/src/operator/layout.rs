@@ -92,7 +92,7 @@ impl Layout {
         config.lease_reads = self.lease_reads;
         if self.backups.is_some() {
             // A restart then applies only a few of the changes again that the backups lack.
-            config.host.unsaved_size_max = 2_000;
+            config.engine.unsaved_size_max = 2_000;
         }
         if self.has_short_log {
             config.log.entries = 12;

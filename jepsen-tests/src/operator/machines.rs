@@ -8,7 +8,7 @@ use std::time::Duration;
 use kv_backup::Keep;
 use kv_client::Client;
 use kv_server::server::{BackupOptions, Server, ServerConfig};
-use kv_server_cluster::folder::{FolderError, Force, Orders, Refusal, Standing, Step, Volume};
+use kv_server_cluster::data_dir::{DataDirError, Force, Orders, Refusal, Standing, Step, Volume};
 use kv_server_cluster::startup::{End, Notice, StartupConfig, Surroundings};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::startup::{Source, StartupSettings};
@@ -251,7 +251,7 @@ impl Machines {
         number: u64,
         settings: Settings,
         force: Force,
-    ) -> Result<End, FolderError> {
+    ) -> Result<End, DataDirError> {
         let mut node = self.node(number, settings);
         let standing = self.prepare(&runtime, number, &mut node, force).await?;
         let startup = self.startup(runtime.clone(), number, settings, node, standing);
@@ -273,7 +273,7 @@ impl Machines {
         number: u64,
         node: &mut NodeConfig,
         force: Force,
-    ) -> Result<Standing, FolderError> {
+    ) -> Result<Standing, DataDirError> {
         let volume = self.get(number).volume;
         let folder = volume.folder();
         let tell = |sentence: &str| self.note("node", format!("{number}: {sentence}"));
@@ -307,7 +307,7 @@ impl Machines {
     }
 
     /// Ends a process, and starts the next one unless the operator has stepped in.
-    async fn supervise(self, number: u64, process: u64, end: Result<End, FolderError>, is_trapped: bool) {
+    async fn supervise(self, number: u64, process: u64, end: Result<End, DataDirError>, is_trapped: bool) {
         let machine = self.get(number);
         let Some(settings) = machine.settings.filter(|_| machine.process == process) else { return };
         self.stop(number);
@@ -323,7 +323,7 @@ impl Machines {
                 self.clock().sleep(RESTART_PAUSE).await;
             }
             Ok(End::Failed(_)) | Err(_) if is_trapped => self.clock().sleep(RESTART_PAUSE).await,
-            Err(FolderError::Refused(refusal)) => {
+            Err(DataDirError::Refused(refusal)) => {
                 self.note("node", format!("{number} refuses its folder: {refusal:?}"));
                 self.change(number, |machine| machine.refusal = Some(refusal));
                 self.clock().sleep(RESTART_PAUSE).await;
@@ -385,7 +385,7 @@ impl Machines {
                 backups,
                 ..ServerConfig::new(node, Security::insecure())
             },
-            folder: self.get(number).volume.folder(),
+            data_dir: self.get(number).volume.folder(),
             evidence: None,
             standing,
             replace_lost: self.layout.replace_lost,

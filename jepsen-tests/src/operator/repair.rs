@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kv_client::api::MemberChange;
-use kv_server_cluster::folder::Refusal;
-use kv_server_cluster::folder::names::{MARK_RECORD, MEMBER};
+use kv_server_cluster::data_dir::Refusal;
+use kv_server_cluster::data_dir::names::{MARK_RECORD, MEMBER};
 use kv_server_cluster::startup::Advice;
 use raft_node::startup::Obstacle;
 use raft_node::status::Role;

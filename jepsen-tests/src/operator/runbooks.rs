@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kv_client::Outcome;
 use kv_client::api::MemberChange;
-use kv_server_cluster::folder::Volume;
-use kv_server_cluster::folder::names::{MARK, MARK_RECORD, MEMBER, TAKEOVER_RECORD};
+use kv_server_cluster::data_dir::Volume;
+use kv_server_cluster::data_dir::names::{MARK, MARK_RECORD, MEMBER, TAKEOVER_RECORD};
 
 use super::acts::{self, start_each};
 use super::copies::stop_all;

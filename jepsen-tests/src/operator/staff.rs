@@ -7,7 +7,7 @@ use kv_client::Client;
 use kv_client::api::{KvSizeClient, MemberChange, ResizeRequest};
 use kv_server::offline;
 use kv_server::server::Server;
-use kv_server_cluster::folder::{FolderError, Refusal, Volume, names};
+use kv_server_cluster::data_dir::{DataDirError, Refusal, Volume, names};
 use raft_node::disk::Disk;
 use raft_node::offline::{SnapshotStream, ancestry, describe_restore};
 use raft_node::startup::Source;
@@ -187,7 +187,7 @@ impl Operator {
         self.machines.put_folder(number, self.machines.get(number).volume);
         for _ in 0..2 {
             match self.command(number, async |volume| volume.folder().set_aside()).await {
-                Ok(_) | Err(FolderError::Refused(Refusal::NoData)) => {}
+                Ok(_) | Err(DataDirError::Refused(Refusal::NoData)) => {}
                 Err(error) => return Err(format!("not set aside: {error:?}")),
             }
         }
@@ -195,11 +195,11 @@ impl Operator {
     }
 
     /// Runs a command at a stopped machine, and again if a mishap has interrupted it.
-    pub(super) async fn command<T, F: Future<Output = Result<T, FolderError>>>(
+    pub(super) async fn command<T, F: Future<Output = Result<T, DataDirError>>>(
         &mut self,
         number: u64,
         run: impl Fn(SimVolume) -> F,
-    ) -> Result<T, FolderError> {
+    ) -> Result<T, DataDirError> {
         let volume = self.machines.get(number).volume;
         volume.set_trap(self.draw_trap());
         let result = run(volume.clone()).await;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use kv_server_cluster::folder::names::FENCE;
-use kv_server_cluster::folder::{Volume, WayBack};
+use kv_server_cluster::data_dir::names::FENCE;
+use kv_server_cluster::data_dir::{Volume, WayBack};
 use kv_server_cluster::startup::Advice;
 
 use super::copies::stop_all;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_server::offline;
-use kv_server_cluster::folder::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
-use kv_server_cluster::folder::{DataFolder, DiskSpace, Volume};
+use kv_server_cluster::data_dir::names::{DATABASE, FILES, MEMBER, MOVING, UNFINISHED, inside};
+use kv_server_cluster::data_dir::{DataDir, DiskSpace, Volume};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
@@ -77,8 +77,8 @@ impl SimVolume {
         Self { has_journal: true, ..Self::new(world) }
     }
 
-    pub(crate) fn folder(&self) -> DataFolder {
-        DataFolder::new(self.clone())
+    pub(crate) fn folder(&self) -> DataDir {
+        DataDir::new(self.clone())
     }
 
     /// Returns an image of the folder of a stopped machine.
@@ -148,7 +148,7 @@ impl SimVolume {
         for other in state.served_after(name) {
             later.push((other, self.history(other).await));
         }
-        DataFolder::newer_than(self.history(name).await.as_ref(), later).map(str::to_owned)
+        DataDir::newer_than(self.history(name).await.as_ref(), later).map(str::to_owned)
     }
 
     async fn history(&self, folder: &str) -> Option<History> {

@@ -99,21 +99,25 @@ trait Scene {
     fn effort(&self) -> Effort;
 
     /// Checks the disk after a cut.
-    async fn look(&mut self, bench: &mut Bench, image: &mut Image, cut: &Cut)
-    -> Result<FolderState, Trouble>;
+    async fn look(
+        &mut self,
+        bench: &mut Bench,
+        image: &mut Image,
+        cut: &Cut,
+    ) -> Result<DataDirState, Trouble>;
 
     /// Runs the command again and checks that it succeeds.
     async fn again(
         &mut self,
         bench: &mut Bench,
         image: &mut Image,
-        found: FolderState,
+        found: DataDirState,
     ) -> Result<(), Trouble>;
 }
 
 /// Allowed state of the folder after a cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FolderState {
+enum DataDirState {
     Untouched,
     Unfinished,
     Finished,
@@ -175,12 +179,12 @@ async fn cut_once(
         image.clone_from(&cut.image);
         let found = scene.look(bench, image, &cut).await?;
         *match found {
-            FolderState::Untouched => &mut left.untouched,
-            FolderState::Unfinished => &mut left.unfinished,
-            FolderState::Finished => &mut left.finished,
+            DataDirState::Untouched => &mut left.untouched,
+            DataDirState::Unfinished => &mut left.unfinished,
+            DataDirState::Finished => &mut left.finished,
         } += 1;
         tell(&format!("cut {}: {}; {found:?}", left.cuts(), cut.how));
-        if found == FolderState::Finished || left.cuts() == cuts || bench.random.below(3) > 0 {
+        if found == DataDirState::Finished || left.cuts() == cuts || bench.random.below(3) > 0 {
             return scene.again(bench, image, found).await;
         }
     }

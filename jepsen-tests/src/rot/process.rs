@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use kv_server::server::{Server, ServerConfig, StartError};
-use kv_server_cluster::folder::Orders;
+use kv_server_cluster::data_dir::Orders;
 use kv_server_cluster::startup::{AfterDamage, End, Notice, StartupConfig, Surroundings};
 use parking_lot::Mutex;
 use raft_node::NodeConfig;
@@ -61,7 +61,7 @@ impl Machine {
             runtime: runtime.clone(),
             surroundings: Arc::clone(&self) as _,
             server: ServerConfig::new(config, Security::insecure()),
-            folder,
+            data_dir: folder,
             evidence: None,
             standing: standing.map_err(|error| format!("{error:?}"))?,
             replace_lost: true,

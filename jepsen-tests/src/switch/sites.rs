@@ -387,7 +387,7 @@ impl Sites {
         let members = Site::of(node).nodes().into_iter().map(|node| (node, address(node).to_string()));
         let mut config = NodeConfig::new(node, members.collect());
         config.lease_reads = self.lease_reads;
-        config.host.unsaved_size_max = self.unsaved_size_max;
+        config.engine.unsaved_size_max = self.unsaved_size_max;
         (config.log.entries_max, config.log.entries) = self.log_kept;
         let config = ServerConfig::new(config, self.security.clone());
         let sites = self.clone();

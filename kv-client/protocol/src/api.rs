@@ -56,10 +56,10 @@ pub use self::keys::history::{
 pub use self::keys::increment::Increment;
 #[doc(hidden)]
 pub use self::keys::increment::{IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments};
+pub use self::keys::options::{CommitWithRequest, TxnOptions};
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
 #[doc(hidden)]
 pub use self::keys::space::{QuotaStatus, QuotasReply, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
-pub use self::keys::terms::{CommitWithRequest, Terms};
 pub use self::keys::transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
     OperationResult, Performed, Relation, Test, Transaction,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kv_client::api::{
     Age, At, Attach, Branch, Change, ChangesReply, ChangesRequest, CommitReply, Condition, Item, KeyRange,
     KeyVersion, KvError, Lease, LeasesReply, LeasesRequest, Operation, OperationResult, Performed, ReadReply,
-    ReadRequest, Relation, Renewed, Terms, Test, Transaction, VersionsReply, VersionsRequest, Wanted,
+    ReadRequest, Relation, Renewed, Test, Transaction, TxnOptions, VersionsReply, VersionsRequest, Wanted,
     no_lease,
 };
 use rpc_core::runtime::Instant;
@@ -110,13 +110,13 @@ impl Keyspace {
         seen: u64,
         page: usize,
         transaction: &Transaction,
-        terms: &Terms,
+        options: &TxnOptions,
     ) -> CommitReply {
-        if terms.lease.is_some_and(|lease| self.leases.contains_key(&lease)) {
+        if options.lease.is_some_and(|lease| self.leases.contains_key(&lease)) {
             return CommitReply::Rejected { revision: seen, reason: "the lease exists".to_owned() };
         }
         let (before, leases, changes) = (self.present.clone(), self.leases.clone(), self.history.len());
-        let (revision, ranges) = (seen + 1, &terms.ranges[..]);
+        let (revision, ranges) = (seen + 1, &options.ranges[..]);
         let mut run = Run { before: &before, revision, granted: None, ranges, room: page };
         let failed = transaction.when.iter().position(|condition| !run.holds(condition));
         if let (Some(index), None) = (failed, &transaction.otherwise) {
@@ -124,8 +124,8 @@ impl Keyspace {
             return CommitReply::ConditionFailed { revision: seen, modified, number: index as u32 + 1 };
         }
         if let (None, Some(ttl_ms)) = (failed, transaction.grant_ms) {
-            self.granted += u64::from(terms.lease.is_none());
-            let lease = terms.lease.unwrap_or(100 + self.granted);
+            self.granted += u64::from(options.lease.is_none());
+            let lease = options.lease.unwrap_or(100 + self.granted);
             self.leases.insert(lease, Term { ttl_ms, end: now + Duration::from_millis(ttl_ms) });
             run.granted = Some(lease);
         }

@@ -8,9 +8,9 @@ use kv_client::api::{
     IncrementAnswer, IncrementRequest, IncrementWithRequest, Item, KeyRange, Kv, KvBackup, KvError,
     LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, OpenRequest, Opened, PartReply,
     PartRequest, PastKey, PastPage, PastReply, PastRequest, Performed, Point, RangeReply, RangeRequest,
-    ReadReply, ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply, SpaceRequest, Terms,
-    TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply, WaitRequest, Wanted,
-    WatchReply, WatchRequest, WriteAnswer, WriteReply, WriteRequest,
+    ReadReply, ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply, SpaceRequest,
+    TtlEventsReply, TtlEventsRequest, TxnOptions, VersionsReply, VersionsRequest, WaitReply, WaitRequest,
+    Wanted, WatchReply, WatchRequest, WriteAnswer, WriteReply, WriteRequest,
 };
 use rpc_core::rpc::Ctx;
 use rpc_core::runtime::Instant;
@@ -41,7 +41,8 @@ impl State {
         if let Some(answer) = self.answers.get(&id) {
             return Ok(answer.clone());
         }
-        let reply = self.keyspace.commit(now, self.revision, PAGE, &request.transaction, &Terms::default());
+        let reply =
+            self.keyspace.commit(now, self.revision, PAGE, &request.transaction, &TxnOptions::default());
         if let CommitReply::Committed(Performed { revision, .. }) = reply {
             self.revision = revision;
             self.record(id, WriteReply::Committed { revision, existed: false });

@@ -13,10 +13,10 @@ use kv_server_node::service::Service;
 use rpc_core::rpc::Services;
 
 use crate::backup::Backups;
-use crate::follow::Follow;
-use crate::follow::cluster::followed_services;
-use crate::follow::members::standby_member_services;
 use crate::size::leader::Sizing;
+use crate::standby::Replicator;
+use crate::standby::cluster::followed_services;
+use crate::standby::members::standby_member_services;
 
 /// Features that stand above the service of a node.
 pub(crate) struct Features {
@@ -28,7 +28,7 @@ pub(crate) struct Features {
 
 /// Features that need the Raft node.
 struct Parts {
-    follow: Arc<Follow>,
+    replicator: Arc<Replicator>,
     backups: Option<Arc<Backups>>,
 }
 
@@ -38,13 +38,13 @@ impl Features {
     }
 
     /// Must be called before the service starts.
-    pub(crate) fn start(&self, follow: Arc<Follow>, backups: Option<Arc<Backups>>) {
-        assert!(self.parts.set(Parts { follow, backups }).is_ok(), "a node starts once");
+    pub(crate) fn start(&self, replicator: Arc<Replicator>, backups: Option<Arc<Backups>>) {
+        assert!(self.parts.set(Parts { replicator, backups }).is_ok(), "a node starts once");
     }
 
     /// Returns the standby of a node whose service has started.
-    pub(crate) fn follow(&self) -> &Arc<Follow> {
-        &self.parts.get().expect("the features start before the service").follow
+    pub(crate) fn replicator(&self) -> &Arc<Replicator> {
+        &self.parts.get().expect("the features start before the service").replicator
     }
 
     /// Returns the backups, if the node has started and makes any.

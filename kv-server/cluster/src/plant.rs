@@ -49,13 +49,13 @@ pub const COUNTER_BUGS: &[Bug] = &[BOUND_BEFORE_SUM];
 /// Bugs of quotas.
 pub const QUOTA_BUGS: [Bug; 2] = [IN_FLIGHT_UNCOUNTED, QUOTA_BY_OLD_STATE];
 
-/// Returns the bugs of backups, standbys and data folders that only an operator's accidents reveal.
+/// Returns the bugs of backups, standbys and data directories that only an operator's accidents reveal.
 pub fn accident_bugs() -> Vec<Bug> {
-    [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED], &FOLDER_BUGS]
+    [&kv_backup::plant::BUGS[..], &[SOURCE_TRUSTED, FENCE_RAISED_AGAIN, OLD_SITE_UNFENCED], &DATA_DIR_BUGS]
         .concat()
 }
 
-const FOLDER_BUGS: [Bug; 5] =
+const DATA_DIR_BUGS: [Bug; 5] =
     [FORCE_FIRES_LATER, CLEAN_UP_WIPES, OLD_ASIDE_RECOVERED, OLD_RESTORE_TAKEN, ETCD_UNFENCED];
 
 pub(crate) const FORCE_FIRES_LATER: Bug =

@@ -85,7 +85,7 @@ impl Server {
 
     /// Returns the cluster's relations to other clusters, as this node knows them; `None` if the disk fails.
     pub fn follow_status(&self) -> Option<FollowStatus> {
-        self.features.follow().status().ok()
+        self.features.replicator().status().ok()
     }
 
     /// Tells the HTTP server whether the cluster has removed this node, which the node cannot learn from its log.

@@ -30,7 +30,7 @@ pub struct SizeConfig {
     pub number: u64,
     /// Number of members of a new cluster.
     pub size: u64,
-    /// With an empty folder, this node replaces the member that has its number.
+    /// With an empty directory, this node replaces the member that has its number.
     pub replaces_lost: bool,
 }
 

@@ -1,6 +1,6 @@
 //! Starts a node from its data directory, and runs it until it stops. The binary and the simulation both run this.
 //!
-//! The decisions are made without I/O: that of [`crate::folder`] before the storage is opened, and that of [`raft_node::startup`]
+//! The decisions are made without I/O: that of [`crate::data_dir`] before the storage is opened, and that of [`raft_node::startup`]
 //! from then on. This module supplies their settings, keeps nodes from starting empty by accident (`bootstrap`, `evidence`),
 //! re-adds a node that lost its data (`rejoin`), and calls that off if the data returns (`abandoned`). It says what an operator
 //! has to do (`notice`), and why a member does not answer (`reach`). A node that has stopped records why (`ending`), and may
@@ -37,17 +37,17 @@ pub use self::advice::{Advice, Notice};
 use self::ending::Ending;
 pub use self::evidence::Evidence;
 pub use self::setup::{StartupConfig, Surroundings};
-use crate::folder::Occupant;
+use crate::data_dir::Occupant;
 use crate::server::{Server, ServerConfig, StartError};
 
 /// End of a process that no signal has asked for.
 #[derive(Clone, Debug)]
 pub enum End {
-    /// The node must start again, which sets its folder aside.
+    /// The node must start again, which sets its directory aside.
     Restart,
     /// The node must start again as the only member of a new cluster with its data, as [`StartupSettings::is_forced`] asks.
     Recover,
-    /// The folder must not be served here.
+    /// The directory must not be served here.
     Refused(Notice),
     /// The node's data is lost, and it runs as `etcd`.
     Lost(Notice),
@@ -73,7 +73,7 @@ impl StartupConfig {
     pub fn outdated_data(&self) -> Option<String> {
         let evidence = self.evidence.as_ref()?;
         // The start reports a data directory that cannot be read.
-        let Ok(Occupant::Member(cluster)) = self.folder.occupant() else { return None };
+        let Ok(Occupant::Member(cluster)) = self.data_dir.occupant() else { return None };
         evidence.refusal(cluster)
     }
 
@@ -83,7 +83,7 @@ impl StartupConfig {
     /// As [`Server::start`].
     pub async fn start(&self, disk: Disk, socket: Box<dyn DatagramSocket>) -> Result<Server, StartError> {
         let standing = &self.standing;
-        match self.folder.set_fence(!self.allows_etcd_rollback) {
+        match self.data_dir.set_fence(!self.allows_etcd_rollback) {
             Ok(()) => {}
             // A member must be able to start on a full disk, also right after an update.
             Err(error) if standing.has_served => {
@@ -93,7 +93,7 @@ impl StartupConfig {
         }
 
         // An order holds only for the process that was running when it was given.
-        self.folder.take_start_over().map_err(StartError::Disk)?;
+        self.data_dir.take_start_over().map_err(StartError::Disk)?;
 
         let listen = socket.local_addr();
         let startup = StartupSettings {
@@ -114,16 +114,16 @@ impl StartupConfig {
         let mut config = self.server.clone();
         config.node.joining |= standing.keys_in.is_some() || standing.is_rebuilding;
         // Read every row: the damage may be in one that a start does not need.
-        config.node.host.verify |= self.rebuild;
+        config.node.engine.verify |= self.rebuild;
 
         let runtime = self.runtime.clone();
         let names = Arc::new(NameCache::with_resolver(runtime.clone(), listen, self.surroundings.names()));
         // Each counts as a repair, so that the alert about the disk fires.
-        let rebuilds = self.folder.state().map(|state| state.recent_rebuilds(runtime.wall_ms()));
+        let rebuilds = self.data_dir.state().map(|state| state.recent_rebuilds(runtime.wall_ms()));
         let repair_count = rebuilds.map_or(0, |times| times.len() as u64);
         let config = ServerConfig { startup, repair_count, ..config };
         let server = Server::start_boxed(runtime, disk, socket, config, names).await?;
-        self.mark_folder();
+        self.mark_data_dir();
         Ok(server)
     }
 
@@ -137,7 +137,7 @@ impl StartupConfig {
         if self.rebuild || self.standing.is_readded {
             return self.obey_order(damage).await;
         }
-        let data = self.folder.damaged_data(disk);
+        let data = self.data_dir.damaged_data(disk);
         if !rebuild::is_wanted(self, &data) {
             return AfterDamage::Keep;
         }
@@ -184,7 +184,7 @@ impl StartupConfig {
     /// Lets the next start set the data aside.
     fn wipe(&self, cause: &str) -> End {
         self.surroundings.tell(&format!("{cause}, so the node starts empty"));
-        match self.folder.begin_wipe() {
+        match self.data_dir.begin_wipe() {
             Ok(()) => End::Restart,
             Err(error) => End::Failed(error.to_string()),
         }
@@ -232,7 +232,7 @@ impl StartupConfig {
             return End::Failed(reason);
         }
         if self.standing.is_readded
-            && !self.folder.has_intact_mark()
+            && !self.data_dir.has_intact_mark()
             && matches!(decision, Decision::Refuse(Refusal::Superseded { .. } | Refusal::Foreign { .. }))
         {
             return self.wipe("member/ was deleted, and another cluster has replaced this node's");

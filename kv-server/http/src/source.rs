@@ -1,7 +1,7 @@
 //! etcd as the source of a cluster that follows. This is a client: it serves no request, and does not know the node.
 //!
 //! The fence is etcd's alarm CORRUPT, under which all members refuse every change of keys and end no lease. It is raised
-//! in the name of the follower, so lifting it leaves a real alarm in place.
+//! in the name of the standby, so lifting it leaves a real alarm in place.
 
 mod agreement;
 mod channel;
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kv_client::api::SourceConfig;
-use kv_server_cluster::follow::source::{
+use kv_server_cluster::standby::source::{
     Access, Depth, Endpoints, Feed, Head, KeyPage, PAGE_KEYS_MAX, Pair, Presence, Reply, Source, SourceError,
 };
 use kv_server_machine::lease::SourceLease;
@@ -155,11 +155,11 @@ impl Etcd {
         Ok(answer.members.into_iter().flat_map(|member| member.client_urls).collect())
     }
 
-    /// Returns whether the answer has the alarm of this follower.
+    /// Returns whether the answer has the alarm of this standby.
     async fn alarm_at(&self, channel: &Channel, action: AlarmAction) -> Result<bool, SourceError> {
         // No other cluster may get the alarm.
         self.head_at(channel).await?;
-        let member_id = short_id(self.pair.follower);
+        let member_id = short_id(self.pair.standby);
         let request = AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Corrupt.into() };
         let answer: AlarmResponse = channel.call("etcdserverpb.Maintenance/Alarm", &request).await?;
         Ok(answer.alarms.iter().any(|alarm| alarm.member_id == member_id && alarm.alarm == request.alarm))

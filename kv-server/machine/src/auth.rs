@@ -384,9 +384,9 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
             if granted != ROOT && role(rows, &granted)?.is_none() {
                 return Err(AuthError::RoleNotFound.into());
             }
-            let Err(place) = user.roles.binary_search(&granted) else { return Err(Halt::Done) };
+            let Err(position) = user.roles.binary_search(&granted) else { return Err(Halt::Done) };
             one_more(user.roles.len() as u32, USER_ROLES_MAX)?;
-            user.roles.insert(place, granted);
+            user.roles.insert(position, granted);
             write(rows, &row_of_user(&name), &user)?;
         }
         AuthCommand::RevokeRole(name, revoked) => {
@@ -394,8 +394,8 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
                 return Err(AuthError::InvalidManagement.into());
             }
             let mut user = user(rows, &name)?.ok_or(AuthError::UserNotFound)?;
-            let place = user.roles.binary_search(&revoked).map_err(|_| AuthError::RoleNotGranted)?;
-            user.roles.remove(place);
+            let position = user.roles.binary_search(&revoked).map_err(|_| AuthError::RoleNotGranted)?;
+            user.roles.remove(position);
             write(rows, &row_of_user(&name), &user)?;
         }
         AuthCommand::AddRole(name) => {
@@ -416,11 +416,11 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
         }
         AuthCommand::GrantPermission(name, permission) => {
             let mut role = role(rows, &name)?.ok_or(AuthError::RoleNotFound)?;
-            match place_of(&role, &permission.keys) {
-                Ok(place) => role.permissions[place] = permission,
-                Err(place) => {
+            match position_of(&role, &permission.keys) {
+                Ok(position) => role.permissions[position] = permission,
+                Err(position) => {
                     one_more(role.permissions.len() as u32, PERMISSIONS_MAX)?;
-                    role.permissions.insert(place, permission);
+                    role.permissions.insert(position, permission);
                 }
             }
             let size = |it: &Permission| it.keys.from.len() + it.keys.to.as_ref().map_or(0, Bytes::len);
@@ -431,8 +431,8 @@ fn perform(rows: &mut dyn VersionedRows, settings: &mut Settings, command: AuthC
         }
         AuthCommand::RevokePermission(name, keys) => {
             let mut role = role(rows, &name)?.ok_or(AuthError::RoleNotFound)?;
-            let place = place_of(&role, &keys).map_err(|_| AuthError::PermissionNotGranted)?;
-            role.permissions.remove(place);
+            let position = position_of(&role, &keys).map_err(|_| AuthError::PermissionNotGranted)?;
+            role.permissions.remove(position);
             write(rows, &named(CLASS_ROLE, &name), &role)?;
         }
     }
@@ -444,8 +444,8 @@ pub(crate) fn has_role(user: &User, role: &str) -> bool {
     user.roles.iter().any(|own| own == role)
 }
 
-/// Returns the place of the permission for exactly this range, or where it would be.
-fn place_of(role: &Role, keys: &KeyRange) -> Result<usize, usize> {
+/// Returns the position of the permission for exactly this range, or where it would be.
+fn position_of(role: &Role, keys: &KeyRange) -> Result<usize, usize> {
     role.permissions.binary_search_by(|it| (&it.keys.from, &it.keys.to).cmp(&(&keys.from, &keys.to)))
 }
 
@@ -468,8 +468,8 @@ fn take_from_users(rows: &mut dyn VersionedRows, role: &str) -> io::Result<()> {
     let mut changed = Vec::new();
     rows.scan(&[CLASS_USER], Some(&[CLASS_USER + 1]), &mut |key, row| {
         let mut user: User = decode(&row).ok_or_else(damaged)?;
-        if let Some(place) = user.roles.iter().position(|own| own == role) {
-            user.roles.remove(place);
+        if let Some(position) = user.roles.iter().position(|own| own == role) {
+            user.roles.remove(position);
             changed.push((key, user));
         }
         Ok(ControlFlow::Continue(()))

@@ -67,11 +67,11 @@ impl From<TransactionCommand> for Decoded {
     fn from(command: TransactionCommand) -> Self {
         match command {
             TransactionCommand::Transaction(transaction) => Self::Native(transaction.into()),
-            TransactionCommand::With(transaction, terms) => {
-                Self::Native(Commit { terms: Some(terms), ..transaction.into() })
+            TransactionCommand::With(transaction, options) => {
+                Self::Native(Commit { options: Some(options), ..transaction.into() })
             }
-            TransactionCommand::Increment(transaction, terms, increments) => {
-                Self::Native(Commit { terms, increments, ..transaction.into() })
+            TransactionCommand::Increment(transaction, options, increments) => {
+                Self::Native(Commit { options, increments, ..transaction.into() })
             }
             TransactionCommand::Renew(leases) => Self::Renew(leases),
             TransactionCommand::Compact(revision) => Self::Compact(revision),

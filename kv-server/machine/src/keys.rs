@@ -10,8 +10,8 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raft_node::host::Amount;
 use raft_node::machine::{RowSet, RowsRead, Version, VersionedRows, VersionsRead};
+use raft_node::mvcc::Amount;
 
 use super::{CLASS_FIRST_PLAIN, CLASS_KEY, KEY_SIZE_MAX, Row, lease, row_key, rows_of};
 

@@ -26,7 +26,7 @@ use raft_node::machine::{Moment, RowSet, RowsRead, VersionedRows, VersionsRead};
 use serde::{Deserialize, Serialize};
 
 use super::{CHANGED_KEYS_MAX, CLASS_ATTACHED, CLASS_END, CLASS_LEASE, CLASS_LEASES, FORMAT, note, row_key};
-use crate::levels::{LEVEL_BULK, LEVEL_EXPIRY_WRITER, LEVEL_LARGE, LEVEL_TERMS};
+use crate::levels::{LEVEL_BULK, LEVEL_EXPIRY_WRITER, LEVEL_LARGE, LEVEL_TXN_OPTIONS};
 use crate::plant;
 use crate::record::Record;
 
@@ -67,8 +67,8 @@ impl Lease {
         if restored_ms == 0 { self.end_ms } else { self.end_ms.max(restored_ms.saturating_add(self.ttl_ms)) }
     }
 
-    /// Returns what a follower keeps of the lease with this id.
-    pub fn for_follower(&self, id: u64) -> SourceLease {
+    /// Returns what a standby keeps of the lease with this id.
+    pub fn for_standby(&self, id: u64) -> SourceLease {
         SourceLease { id, ttl_ms: self.ttl_ms, outlives_keys: self.outlives_keys }
     }
 
@@ -198,7 +198,7 @@ pub(super) fn listed_keys(rows: &(impl RowsRead + ?Sized), lease: u64) -> io::Re
 
 /// Returns the id that the store gives to a lease of this entry.
 pub(super) fn given_id(moment: &Moment) -> u64 {
-    if moment.level < LEVEL_TERMS { moment.entry } else { GIVEN.start.saturating_add(moment.entry) }
+    if moment.level < LEVEL_TXN_OPTIONS { moment.entry } else { GIVEN.start.saturating_add(moment.entry) }
 }
 
 /// Returns [`given_id`], or another id that belongs to this entry alone if a client has chosen that one.
@@ -242,7 +242,7 @@ pub(super) fn grant(
     let granted = Lease { ttl_ms, end_ms, listed: 0, outlives_keys: false };
     set_end(rows, lease, None, granted)?;
     note(rows, &granted.record(lease));
-    let given_max = if moment.level < LEVEL_TERMS { None } else { Some(given_max(rows, moment)?) };
+    let given_max = if moment.level < LEVEL_TXN_OPTIONS { None } else { Some(given_max(rows, moment)?) };
     let Summary { count, checked_ms, .. } = Summary::read(rows)?;
     // Without leases, ticks check nothing.
     let checked_ms = if count == 0 { moment.clock_ms } else { checked_ms };
@@ -256,7 +256,7 @@ pub(super) fn copy(rows: &mut dyn VersionedRows, moment: &Moment, wanted: Source
     if find(rows, id)?.is_none() {
         grant(rows, moment, id, ttl_ms)?;
     }
-    let Some(found) = find(rows, id)?.filter(|found| found.for_follower(id) != wanted) else { return Ok(()) };
+    let Some(found) = find(rows, id)?.filter(|found| found.for_standby(id) != wanted) else { return Ok(()) };
     let corrected = Lease { ttl_ms, end_ms: moment.clock_ms.saturating_add(ttl_ms), outlives_keys, ..found };
     // A restore takes the time to live only from the first record of a lease.
     note(rows, &Record::LeaseEnded(id));

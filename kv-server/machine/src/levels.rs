@@ -3,8 +3,8 @@
 
 use kv_client_protocol::api::Increments;
 
-/// Format level since which transactions may have terms.
-pub(crate) const LEVEL_TERMS: u8 = 2;
+/// Format level since which transactions may have options.
+pub(crate) const LEVEL_TXN_OPTIONS: u8 = 2;
 
 /// Format level since which values have up to [`super::VALUE_SIZE_MAX`] bytes, a transaction makes its changes in the
 /// order of its operations, revisions can be compacted, and the lease of one key ends with it.
@@ -28,7 +28,7 @@ pub(crate) const LEVEL_FOLLOW: u8 = 7;
 /// Format level since which the log decides whether a compaction fails.
 pub(crate) const LEVEL_DECIDED: u8 = 7;
 
-/// Format level since which the log has a lineage, which backups and followers compare.
+/// Format level since which the log has a lineage, which backups and standbys compare.
 pub(crate) const LEVEL_LINEAGE: u8 = 8;
 /// Format level since which values may have [`super::HUGE_VALUE_SIZE_MAX`] bytes.
 pub(crate) const LEVEL_HUGE: u8 = 8;

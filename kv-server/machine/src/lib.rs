@@ -5,7 +5,7 @@
 //! here are durable formats, in the log and in the rows. Any change to them needs a new format number.
 //!
 //! This file checks a command, and passes it to its module. `levels` says from which format level each one applies:
-//! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a standby (`follow`)
+//! - rows: `keys` with their versions, `lease`, `auth` with `token_ends`, `alarms`, and the state of a `standby`
 //! - commands: `put_delete_cas`, `native_txn`, `etcd_txn` (whose type is in `txn`) and `compaction`
 //! - around a command: its `sender`, whose `rights` are checked again when it is applied, and the `digest` of its request
 //! - `stored` has the log's formats for types of the client protocol
@@ -37,7 +37,6 @@ mod command;
 pub mod compaction;
 pub mod digest;
 pub mod etcd_txn;
-pub mod follow;
 pub mod keys;
 pub mod lease;
 pub(crate) mod levels;
@@ -47,6 +46,7 @@ mod put_delete_cas;
 pub mod record;
 pub mod rights;
 pub mod sender;
+pub mod standby;
 mod stored;
 pub mod token_ends;
 pub mod txn;
@@ -172,7 +172,7 @@ impl StateMachine for KvMachine {
     }
 
     fn tick(&self, moment: &Moment, rows: &mut dyn VersionedRows) -> io::Result<u64> {
-        let done = keys::adopt_some(rows)? + follow::tick(rows, moment)?;
+        let done = keys::adopt_some(rows)? + standby::tick(rows, moment)?;
         if !ends_leases(rows) {
             return Ok(done);
         }
@@ -180,7 +180,7 @@ impl StateMachine for KvMachine {
     }
 
     fn due_ms(&self, rows: &dyn VersionsRead) -> io::Result<Option<u64>> {
-        if !keys::are_adopted(rows) || follow::has_work(rows) {
+        if !keys::are_adopted(rows) || standby::has_work(rows) {
             return Ok(Some(0));
         }
         if !ends_leases(rows) {
@@ -194,7 +194,7 @@ impl StateMachine for KvMachine {
     }
 
     fn frees_space(&self, command: &Bytes) -> bool {
-        if let Some(command) = follow::Command::decode(command) {
+        if let Some(command) = standby::Command::decode(command) {
             return command.is_small();
         }
         let (_, command) = Digest::split(command);
@@ -208,11 +208,11 @@ impl KvMachine {
     /// Applies a command without its digest, and returns its answer.
     fn perform(self, moment: &Moment, rows: &mut dyn VersionedRows, command: &Bytes) -> io::Result<Bytes> {
         if moment.level >= LEVEL_FOLLOW
-            && let Some(command) = follow::Command::decode(command)
+            && let Some(command) = standby::Command::decode(command)
         {
-            return answer(&TransactionAnswer::Followed(follow::perform(rows, moment, command)?));
+            return answer(&TransactionAnswer::Followed(standby::perform(rows, moment, command)?));
         }
-        if let Some(standby) = follow::standby(rows).filter(|_| !plant::FENCE_ONLY_AT_THE_DOOR.is_planted()) {
+        if let Some(standby) = standby::role(rows).filter(|_| !plant::FENCE_ONLY_AT_THE_DOOR.is_planted()) {
             return answer(&TransactionAnswer::Refused(Rejection::Standby(standby)));
         }
         // Before, a command with a sender is refused, as by a program that does not know it.
@@ -266,7 +266,7 @@ impl KvMachine {
 /// Returns whether the cluster decides when leases end. Each end may be a revision, which a standby must not have, nor a
 /// cluster that an alarm has frozen.
 fn ends_leases(rows: &dyn VersionsRead) -> bool {
-    !alarms::is_frozen(rows) && (follow::standby(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted())
+    !alarms::is_frozen(rows) && (standby::role(rows).is_none() || plant::STANDBY_ENDS_LEASES.is_planted())
 }
 
 /// Returns the name that versions of a command have: that of its user. It is empty while authentication is off,

@@ -11,8 +11,8 @@ use std::{io, mem};
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    Attach, AuthError, Condition, Increment, Increments, KeyRange, Operation, Relation, Standby, Terms, Test,
-    Transaction,
+    Attach, AuthError, Condition, Increment, Increments, KeyRange, Operation, Relation, Standby, Test,
+    Transaction, TxnOptions,
 };
 use raft_node::machine::{Moment, RowSet, Version, VersionedRows, VersionsRead};
 use raft_node::plant;
@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use self::ranges::RemovedRange;
 use super::auth::AuthCommand;
-use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, follow, keys, lease, row_key, value_size_max};
-use crate::levels::{self, LEVEL_BULK, LEVEL_LARGE, LEVEL_TERMS};
+use super::{CHANGED_KEYS_MAX, KEY_SIZE_MAX, keys, lease, row_key, standby, value_size_max};
+use crate::levels::{self, LEVEL_BULK, LEVEL_LARGE, LEVEL_TXN_OPTIONS};
 use crate::stored::{self, Stored};
 use crate::txn::is_one_key;
 
@@ -30,8 +30,8 @@ use crate::txn::is_one_key;
 pub struct Commit {
     /// Conditions and operations.
     pub transaction: Transaction,
-    /// Terms, if it has any.
-    pub terms: Option<Terms>,
+    /// Options, if it has any.
+    pub options: Option<TxnOptions>,
     /// The new lease of the transaction belongs to its key. The log has that in the id of the lease.
     pub is_bound: bool,
     /// Increments after the operations.
@@ -41,15 +41,15 @@ pub struct Commit {
 impl Commit {
     /// Returns the request in the form that its digest covers.
     pub fn digested(&self) -> impl Serialize {
-        (Stored(&self.transaction), Stored(&self.terms), self.is_bound, Stored(&self.increments))
+        (Stored(&self.transaction), Stored(&self.options), self.is_bound, Stored(&self.increments))
     }
 
     /// Returns the format level since which it is applied.
     pub(crate) fn level(&self) -> u8 {
         if !self.increments.is_empty() {
             levels::of_increments(&self.increments)
-        } else if self.terms.is_some() {
-            LEVEL_TERMS
+        } else if self.options.is_some() {
+            LEVEL_TXN_OPTIONS
         } else {
             0
         }
@@ -64,10 +64,10 @@ impl From<Transaction> for Commit {
 
 /// Chooses the oldest command that holds all parts.
 impl From<Commit> for TransactionCommand {
-    fn from(Commit { transaction, terms, increments, .. }: Commit) -> Self {
-        match terms {
-            terms if !increments.is_empty() => Self::Increment(transaction, terms, increments),
-            Some(terms) => Self::With(transaction, terms),
+    fn from(Commit { transaction, options, increments, .. }: Commit) -> Self {
+        match options {
+            options if !increments.is_empty() => Self::Increment(transaction, options, increments),
+            Some(options) => Self::With(transaction, options),
             None => Self::Transaction(transaction),
         }
     }
@@ -82,9 +82,9 @@ pub enum TransactionCommand {
     /// Gives leases their full time from now on. It may be applied several times.
     #[serde(rename = "r")]
     Renew(Vec<u64>),
-    /// Performs a transaction with terms. Since format level 2.
+    /// Performs a transaction with options. Since format level 2.
     #[serde(rename = "w")]
-    With(#[serde(with = "stored")] Transaction, #[serde(with = "stored")] Terms),
+    With(#[serde(with = "stored")] Transaction, #[serde(with = "stored")] TxnOptions),
     /// Declares revisions up to this one as compacted for clients of etcd's API. Since format level 4. It may be
     /// applied several times.
     #[serde(rename = "c")]
@@ -99,7 +99,7 @@ pub enum TransactionCommand {
     #[serde(rename = "i")]
     Increment(
         #[serde(with = "stored")] Transaction,
-        #[serde(with = "stored")] Option<Terms>,
+        #[serde(with = "stored")] Option<TxnOptions>,
         #[serde(with = "stored")] Increments,
     ),
 }
@@ -148,7 +148,7 @@ pub enum TransactionAnswer {
     AuthChanged(#[serde(with = "stored")] Option<AuthError>),
     /// Outcome of a command about following. Since format level 7.
     #[serde(rename = "o")]
-    Followed(follow::Outcome),
+    Followed(standby::Outcome),
     /// True if the alarms have changed. Since format level 8.
     #[serde(rename = "l")]
     AlarmsChanged(bool),
@@ -219,15 +219,15 @@ pub(super) fn perform(
     commit: &Commit,
 ) -> io::Result<TransactionAnswer> {
     let Commit { transaction, increments, .. } = commit;
-    let terms = commit.terms.as_ref();
+    let options = commit.options.as_ref();
     let seen = rows.span().newest;
-    let chosen = terms.and_then(|terms| terms.lease);
+    let chosen = options.and_then(|options| options.lease);
     let lease = match chosen {
         Some(chosen) => chosen,
         None if transaction.grant_ms.is_some() => lease::free_given_id(rows, moment)?,
         None => 0,
     };
-    let mut plan = Plan::new(rows, moment.level, terms, lease);
+    let mut plan = Plan::new(rows, moment.level, options, lease);
     match plan.whole(transaction, &increments.0) {
         Ok(()) => {}
         Err(Halt::Disk(error)) => return Err(error),
@@ -292,8 +292,8 @@ pub fn frees_space(transaction: &Transaction) -> bool {
 ///
 /// # Errors
 /// Fails if the disk fails.
-pub fn uses_plain(rows: &dyn VersionsRead, Commit { transaction, terms, .. }: &Commit) -> io::Result<bool> {
-    for (_, range) in terms.iter().flat_map(|terms| &terms.ranges) {
+pub fn uses_plain(rows: &dyn VersionsRead, Commit { transaction, options, .. }: &Commit) -> io::Result<bool> {
+    for (_, range) in options.iter().flat_map(|options| &options.ranges) {
         if keys::has_plain(rows, &range.from, range.to.as_deref())? {
             return Ok(true);
         }
@@ -372,13 +372,13 @@ impl Path {
 struct Plan<'a> {
     rows: &'a mut dyn VersionedRows,
     level: u8,
-    terms: Option<&'a Terms>,
+    options: Option<&'a TxnOptions>,
     /// Id of the lease that the transaction may grant.
     lease: u64,
     /// The conditions of the outermost transaction hold, and it grants a lease.
     grants: bool,
     changes: BTreeMap<Bytes, Write>,
-    /// Leases that end, with their places among all changes.
+    /// Leases that end, with their positions among all changes.
     ended: BTreeMap<u64, usize>,
     /// Ranges whose keys are not in `changes`. Since format level 7.
     ranges: Vec<RemovedRange>,
@@ -403,7 +403,7 @@ struct Write {
     /// Lease of the key until now, or 0; `None` if the key does not exist.
     held: Option<u64>,
     /// Number of changes before this one.
-    place: usize,
+    position: usize,
 }
 
 /// Change that was planned.
@@ -432,11 +432,11 @@ impl From<Rejection> for Halt {
 }
 
 impl<'a> Plan<'a> {
-    fn new(rows: &'a mut dyn VersionedRows, level: u8, terms: Option<&'a Terms>, lease: u64) -> Self {
+    fn new(rows: &'a mut dyn VersionedRows, level: u8, options: Option<&'a TxnOptions>, lease: u64) -> Self {
         Self {
             rows,
             level,
-            terms,
+            options,
             lease,
             grants: false,
             changes: BTreeMap::new(),
@@ -496,7 +496,7 @@ impl<'a> Plan<'a> {
 
     /// Returns the number of the first condition that does not hold, and the last write to its key.
     fn failed_condition(&mut self, conditions: &[Condition]) -> Result<Option<(u32, Option<u64>)>, Halt> {
-        let ranges = self.terms.map_or(&[][..], |terms| &terms.ranges);
+        let ranges = self.options.map_or(&[][..], |options| &options.ranges);
         for (number, condition) in (1..).zip(conditions) {
             let key = &condition.key;
             check_key(key)?;
@@ -613,7 +613,7 @@ impl<'a> Plan<'a> {
             }
             Operation::Delete { keys } => {
                 let mut found = self.keys_in(keys)?;
-                if self.terms.is_some() {
+                if self.options.is_some() {
                     let is_removed =
                         |key: &Bytes| self.changes.get(key).is_some_and(|write| write.value.is_none());
                     found.retain(|(key, _)| !is_removed(key) && !self.is_in_range(key));
@@ -625,7 +625,7 @@ impl<'a> Plan<'a> {
             }
             Operation::Revoke { lease } => {
                 let found = lease::find(self.rows, *lease)?;
-                if found.is_some() && self.ended.insert(*lease, self.place()).is_some() {
+                if found.is_some() && self.ended.insert(*lease, self.position()).is_some() {
                     return Err(Rejection::Twice.into());
                 }
                 self.ended_keys += found.map_or(0, |found| found.listed as usize);
@@ -653,8 +653,8 @@ impl<'a> Plan<'a> {
         Ok(lease)
     }
 
-    /// Returns the place of the next change.
-    fn place(&self) -> usize {
+    /// Returns the position of the next change.
+    fn position(&self) -> usize {
         self.changes.len() + self.ended.len() + self.ranges.len()
     }
 
@@ -662,12 +662,13 @@ impl<'a> Plan<'a> {
     /// change in ascending order.
     fn take_steps(&mut self) -> Vec<Step> {
         let ranges = self.range_steps();
-        let ended = mem::take(&mut self.ended).into_iter().map(|(lease, place)| (place, Step::End(lease)));
+        let ended =
+            mem::take(&mut self.ended).into_iter().map(|(lease, position)| (position, Step::End(lease)));
         let changes = mem::take(&mut self.changes).into_iter();
-        let changes = changes.map(|(key, write)| (write.place, Step::Write(key, write)));
+        let changes = changes.map(|(key, write)| (write.position, Step::Write(key, write)));
         let mut steps: Vec<_> = ended.chain(changes).chain(ranges).collect();
         if self.level >= LEVEL_LARGE {
-            steps.sort_by_key(|(place, _)| *place);
+            steps.sort_by_key(|(position, _)| *position);
         }
         steps.into_iter().map(|(_, step)| step).collect()
     }
@@ -682,7 +683,7 @@ impl<'a> Plan<'a> {
         if held.is_some() && self.is_in_range(&key) {
             return Err(Rejection::Twice);
         }
-        let write = Write { value, lease, held, place: self.place() };
+        let write = Write { value, lease, held, position: self.position() };
         if self.changes.insert(key, write).is_some() {
             return Err(Rejection::Twice);
         }

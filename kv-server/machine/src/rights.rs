@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    Access, Attach, AuthError, Caller, KeyRange, Login, Operation, ROOT, Terms, Transaction, WriteOp,
+    Access, Attach, AuthError, Caller, KeyRange, Login, Operation, ROOT, Transaction, TxnOptions, WriteOp,
 };
 use raft_node::machine::{Memo, VersionsRead};
 
@@ -97,9 +97,9 @@ impl Needs {
     }
 
     /// Returns the rights that a transaction needs, whichever branches are performed, at a format level.
-    pub fn of_transaction(transaction: &Transaction, terms: Option<&Terms>, level: u8) -> Self {
+    pub fn of_transaction(transaction: &Transaction, options: Option<&TxnOptions>, level: u8) -> Self {
         let mut needs = Vec::new();
-        collect(transaction, terms, level, &mut needs);
+        collect(transaction, options, level, &mut needs);
         Self::Keys(needs)
     }
 
@@ -116,8 +116,8 @@ impl Needs {
     fn of_command(command: &Decoded, level: u8) -> Self {
         match command {
             Decoded::Etcd(txn) => Self::of_txn(txn),
-            Decoded::Native(Commit { transaction, terms, increments, .. }) => {
-                Self::of_transaction(&increments.spelled_out(transaction), terms.as_ref(), level)
+            Decoded::Native(Commit { transaction, options, increments, .. }) => {
+                Self::of_transaction(&increments.spelled_out(transaction), options.as_ref(), level)
             }
             Decoded::Renew(leases) => Self::renew(leases),
             Decoded::Compact(_) | Decoded::Auth(_) | Decoded::Alarms(_) => Self::Root,
@@ -313,8 +313,8 @@ fn of_txn<E>(conditions: &[(Bytes, E)], changes: &[(Bytes, Option<Bytes>)]) -> V
     read.chain(changes.iter().map(|(key, _)| writes_key(key))).collect()
 }
 
-fn collect(transaction: &Transaction, terms: Option<&Terms>, level: u8, needs: &mut Vec<Need>) {
-    let ranges = terms.map_or(&[][..], |terms| &terms.ranges);
+fn collect(transaction: &Transaction, options: Option<&TxnOptions>, level: u8, needs: &mut Vec<Need>) {
+    let ranges = options.map_or(&[][..], |options| &options.ranges);
     for condition in &transaction.when {
         // The key may be the name of a range.
         let range = ranges.iter().find(|(name, _)| *name == condition.key);
@@ -335,7 +335,7 @@ fn collect(transaction: &Transaction, terms: Option<&Terms>, level: u8, needs: &
             }
             Operation::Delete { keys } => needs.push(writes(keys.clone())),
             Operation::Revoke { lease } => needs.push(Need { right: Right::Write, of: Of::Lease(*lease) }),
-            Operation::Nested(nested) => collect(nested, terms, level, needs),
+            Operation::Nested(nested) => collect(nested, options, level, needs),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client_protocol::api::{
     Access, Attach, AuthError, Condition, FollowPhase, Increment, Increments, KeyRange, Operation,
-    Permission, Relation, SourceConfig, SourceKind, Standby, Switched, Terms, Test, Transaction,
+    Permission, Relation, SourceConfig, SourceKind, Standby, Switched, Test, Transaction, TxnOptions,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -107,7 +107,7 @@ formats! {
     Transaction => TransactionFormat,
     Condition => ConditionFormat,
     Operation => OperationFormat,
-    Terms => TermsFormat,
+    TxnOptions => TxnOptionsFormat,
     Permission => PermissionFormat,
     AuthError => AuthErrorFormat,
     Standby => StandbyFormat,
@@ -226,8 +226,8 @@ enum AttachFormat {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Terms")]
-struct TermsFormat {
+#[serde(remote = "TxnOptions")]
+struct TxnOptionsFormat {
     #[serde(rename = "r", with = "stored")]
     ranges: Vec<(Bytes, KeyRange)>,
     #[serde(rename = "l")]

@@ -2,7 +2,7 @@
 //!
 //! The buffers get fixed sizes. The rest is for the state and the clients, who may borrow what the state does not use.
 
-use raft_node::host::MemoryLimits;
+use raft_node::mvcc::MemoryLimits;
 
 const MIB: u64 = 1 << 20;
 
@@ -25,7 +25,7 @@ pub fn index_share(memory: u64) -> usize {
 }
 
 /// Returns the size in bytes of the HTTP port's budget on a node that may use `memory` bytes. It decides the largest request of
-/// each kind. The port of `kv-server` gets only as much of it as the data leaves free.
+/// each kind. The HTTP server of `kv-server` gets only as much of it as the data leaves free.
 pub fn http_share(memory: u64) -> usize {
     let memory = memory.max(MEMORY_MIN);
     to_usize((memory / 4 * 3).min(memory - MEMORY_MIN / 2))

@@ -110,7 +110,7 @@ fn earlier_keys_come_from_the_history_and_then_from_the_backups() {
         }
         assert!(ask(Point::TimeMs(1)).await.unwrap_err().contains("the backups begin at revision"));
 
-        cluster.port(2).compact(RequestContext::port(), state(&client).await.0).await.unwrap();
+        cluster.port(2).compact(RequestContext::internal(), state(&client).await.0).await.unwrap();
         for point in [revision, time] {
             assert!(ask(point).await.unwrap_err().contains("is compacted"), "{point:?}");
         }

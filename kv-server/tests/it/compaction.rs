@@ -21,7 +21,7 @@ use crate::support::follow::on_two_sites;
 use crate::support::state::{at, put, read, ready};
 
 async fn compact(cluster: &Cluster, node: u64, revision: u64) {
-    let done = cluster.port(node).compact(RequestContext::port(), revision).await;
+    let done = cluster.port(node).compact(RequestContext::internal(), revision).await;
     assert!(matches!(done, Ok(Compaction::Done { .. })), "{done:?}");
 }
 
@@ -88,7 +88,7 @@ fn a_node_that_has_missed_a_compaction_serves_no_earlier_state() {
         cluster.isolate(away);
         compact(&cluster, leader, clean).await;
         let answer =
-            cluster.port(away).read(RequestContext::port(), read(KeyRange::default(), at(secret))).await;
+            cluster.port(away).read(RequestContext::internal(), read(KeyRange::default(), at(secret))).await;
         assert!(answer.is_err(), "{answer:?}");
     });
 }
@@ -125,7 +125,7 @@ fn an_open_watch_has_only_a_moment_for_compacted_changes() {
         let client = ready(&cluster).await;
         let mut streams = Vec::new();
         for name in ["k", "k", "quiet"] {
-            let mut stream = cluster.port(1).subscribe(RequestContext::port(), None).await.unwrap();
+            let mut stream = cluster.port(1).subscribe(RequestContext::internal(), None).await.unwrap();
             stream.add(0, Watch { keys: KeyRange::of_key(key(name)), ..Watch::default() }).await.unwrap();
             streams.push(stream);
         }

@@ -79,7 +79,7 @@ fn a_revision_that_only_creates_and_deletes_a_key_arrives() {
         let put = Op::Put(Put { key: key("k"), value: Some(key("v")), lease: Some(0), previous: false });
         let delete = Op::Delete(Delete { keys: KeyRange::of_key("k"), previous: false });
         let txn = Txn { success: vec![put, delete], ..Txn::default() };
-        source.cluster.port(1).txn(RequestContext::port(), txn).await.unwrap();
+        source.cluster.port(1).txn(RequestContext::internal(), txn).await.unwrap();
         assert_eq!(standby.state().await, (2, Vec::new()));
         source.put("later", "").await;
         assert_eq!(standby.state().await, source.state().await);

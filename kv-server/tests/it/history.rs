@@ -7,8 +7,8 @@ use kv_client::Outcome;
 use kv_client::api::{KeyRange, KvError, MemberChange, WatchRequest};
 use kv_server_node::types::RequestContext;
 use kv_server_node::types::history::{Compaction, KeysHash};
-use raft_node::host::HistoryBudget;
 use raft_node::machine::HistoryLimits;
+use raft_node::mvcc::HistoryBudget;
 
 use crate::support::cluster::{ALL, CALL, Cluster, key, on_cluster, others};
 
@@ -121,7 +121,7 @@ fn a_member_whose_hold_comes_too_late_serves_and_can_be_replaced() {
 #[test]
 fn of_two_compactions_at_one_revision_one_fails_and_every_node_knows_the_other() {
     on_cluster(8, 3, async |cluster: Cluster| {
-        let compact = |node, revision| cluster.port(node).compact(RequestContext::port(), revision);
+        let compact = |node, revision| cluster.port(node).compact(RequestContext::internal(), revision);
         for round in 0..6 {
             let revision = put(&cluster, "k", "v").await;
             let both = join(compact(ALL[round % 3], revision), compact(ALL[round / 2], revision)).await;
@@ -142,7 +142,7 @@ fn of_two_compactions_at_one_revision_one_fails_and_every_node_knows_the_other()
 #[test]
 fn members_have_the_same_hash_of_the_keys_at_a_revision_whatever_happens_later() {
     on_cluster(9, 3, async |cluster: Cluster| {
-        let hash = |node, revision| cluster.port(node).hash(RequestContext::port(), revision);
+        let hash = |node, revision| cluster.port(node).hash(RequestContext::internal(), revision);
         let hash_at = async |node, revision| hash(node, Some(revision)).await.unwrap().unwrap().hash;
         // The last key is on the second page.
         put(&cluster, "a", &"v".repeat(300_000)).await;
@@ -159,7 +159,7 @@ fn members_have_the_same_hash_of_the_keys_at_a_revision_whatever_happens_later()
             assert_eq!(hash_at(node, revision).await, first);
         }
         assert_eq!(hash(2, Some(later + 1)).await, Ok(None));
-        cluster.port(2).compact(RequestContext::port(), later).await.unwrap();
+        cluster.port(2).compact(RequestContext::internal(), later).await.unwrap();
         assert_eq!(hash(2, Some(revision)).await, Err(KvError::Compacted { after: later }.into()));
         assert_eq!(hash(2, Some(later)).await.unwrap().unwrap().compacted, Some(later));
     });

@@ -73,7 +73,7 @@ fn a_retry_at_any_node_gets_the_first_answer() {
                 floor: 1,
                 transaction: Transaction::default(),
             },
-            terms: None,
+            options: None,
             increments: vec![(key("n"), 7)],
         };
         for node in ALL {
@@ -236,7 +236,7 @@ fn the_largest_transaction_takes_large_sums_and_applies_once() {
                 floor: 1,
                 transaction,
             },
-            terms: None,
+            options: None,
             increments: increments.into_iter().map(|it| it.max(LARGE + 15).ttl(WINDOW)).collect(),
         };
         for node in ALL {

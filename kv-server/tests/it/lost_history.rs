@@ -62,7 +62,7 @@ async fn read_at(cluster: &Cluster, node: u64, name: &str, revision: u64) -> Res
         what: Wanted::Values,
         consistency: Consistency::Stale,
     };
-    let mut page = cluster.port(node).read(RequestContext::port(), request).await?;
+    let mut page = cluster.port(node).read(RequestContext::internal(), request).await?;
     Ok(page.items.remove(0).value.unwrap())
 }
 
@@ -81,7 +81,7 @@ async fn assert_begins_at(cluster: &Cluster, node: u64, name: &str, oldest: u64)
     watch(oldest).timeout(CALL).await.unwrap();
 
     let request = VersionsRequest { key: key(name), before: None, limit: 10 };
-    let history = cluster.port(node).history(RequestContext::port(), request).await.unwrap().versions;
+    let history = cluster.port(node).history(RequestContext::internal(), request).await.unwrap().versions;
     assert_eq!((history.versions.len(), history.oldest), (1, oldest));
 }
 
@@ -155,7 +155,7 @@ fn a_start_does_without_several_old_versions_and_a_snapshot_drops_them() {
         server.node().backup(cluster.runtime(1).now() + DEADLINE).await.unwrap();
         assert_eq!(lost_count(&cluster, 1), 0);
         cluster.crash(1);
-        cluster.start_with(1, |config| config.node.host.verify = true).await;
+        cluster.start_with(1, |config| config.node.engine.verify = true).await;
         assert_eq!(cluster.get(1, "a").await.unwrap(), "new");
     });
 }

@@ -9,7 +9,7 @@ use kv_client::api::{
     self, Access, AuthChange, Credentials, FollowOrder, KvStandbyClient, ROOT, SourceConfig, SourceKind,
 };
 use kv_server::server::{MembersOnly, ServerConfig};
-use kv_server_cluster::follow::source::{Pair, SourceError};
+use kv_server_cluster::standby::source::{Pair, SourceError};
 use rpc_core::rpc::Never;
 use rpc_core::rpc::describe::Description;
 use rpc_core::security::Security;

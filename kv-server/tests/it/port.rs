@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use kv_client::api::{
     Access, Attach, AuthChange, AuthError, AuthQuestion, Caller, Consistency, Credentials, EndSessions,
     KeyRange, KvClusterClient, KvError, LeasesRequest, MemberChange, Operation, ReadRequest, Resolved,
-    SEQUENCE_WINDOW, Terms, Transaction, Wanted, WriteReply,
+    SEQUENCE_WINDOW, Transaction, TxnOptions, Wanted, WriteReply,
 };
 use kv_server::server::LocalServer;
 use kv_server_machine::native_txn::Commit;
@@ -265,7 +265,7 @@ fn reasons_are_values() {
         assert_eq!(port.commit(anyone(), attached.into()).await, Err(Error::LeaseNotFound(7).into()));
         let grant = Commit {
             transaction: Transaction { grant_ms: Some(60_000), ..Transaction::default() },
-            terms: Some(Terms { lease: Some(7), ..Terms::default() }),
+            options: Some(TxnOptions { lease: Some(7), ..TxnOptions::default() }),
             ..Commit::default()
         };
         port.commit(anyone(), grant.clone()).await.unwrap();

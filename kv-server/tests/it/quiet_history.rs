@@ -28,7 +28,7 @@ async fn watch(
     start: u64,
     count: usize,
 ) -> Result<Vec<String>, Error> {
-    let mut stream = cluster.port(node).subscribe(RequestContext::port(), None).await.unwrap();
+    let mut stream = cluster.port(node).subscribe(RequestContext::internal(), None).await.unwrap();
     let selection = Selection { previous: true, ..Selection::default() };
     stream.add(0, Watch { keys, selection, start: Some(start) }).await?;
     let mut changes = Vec::new();

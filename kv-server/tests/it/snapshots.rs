@@ -56,7 +56,7 @@ fn a_member_that_catches_up_gives_no_outdated_snapshot() {
         let process = WithDirectory(tempfile::tempdir().unwrap());
         let port = LocalServer::new(cluster.clock.clone(), Some(Box::new(process)));
         port.start(&cluster.server(lagging));
-        let snapshot = port.snapshot(RequestContext::port()).await.unwrap();
+        let snapshot = port.snapshot(RequestContext::internal()).await.unwrap();
         assert_eq!(snapshot.revision, revision);
     });
 }

@@ -23,7 +23,7 @@ fn a_quota_refuses_only_growth_in_every_form_of_write() {
         assert_refused(client.put("a/1", "100").await, "quota of 8 bytes");
         assert!(client.increment("a/3", 1).await.unwrap_err().to_string().contains("quota"));
         let new = Put { key: key("a/3"), value: Some(key("")), lease: Some(0), previous: false };
-        let refused = cluster.port(leader).txn(RequestContext::port(), Txn::of(Op::Put(new))).await.err();
+        let refused = cluster.port(leader).txn(RequestContext::internal(), Txn::of(Op::Put(new))).await.err();
         assert!(format!("{refused:?}").contains("quota"), "{refused:?}");
         let never = Transaction::default().when(Condition::absent("a/1")).then(Operation::delete("a/2"));
         let adding = Transaction::default().then(Operation::put("a/3", "10"));

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv_client::api::{
     At, Attach, Branch, ChangesRequest, CommitRequest, Condition, Consistency, Item, KeyRange, KvClient,
-    KvError, LeasesRequest, Opened, Operation, OperationResult, Performed, Relation, Resolved, Terms, Test,
-    Transaction, VersionsRequest, WriteReply,
+    KvError, LeasesRequest, Opened, Operation, OperationResult, Performed, Relation, Resolved, Test,
+    Transaction, TxnOptions, VersionsRequest, WriteReply,
 };
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal};
 use kv_server_node::types::RequestContext;
@@ -83,7 +83,7 @@ fn a_compaction_is_known_to_all_nodes_and_never_goes_back() {
         let client = ready(&cluster).await;
         let revision = put(&client, "k", "1").await;
         for (node, compacted) in [(1, revision), (2, revision - 1), (3, revision)] {
-            let done = cluster.port(node).compact(RequestContext::port(), compacted).await.unwrap();
+            let done = cluster.port(node).compact(RequestContext::internal(), compacted).await.unwrap();
             assert_eq!(done == Compaction::Passed, node > 1);
         }
         cluster.crash(2);
@@ -247,22 +247,22 @@ fn a_transaction_may_guard_a_range_and_choose_the_id_of_its_lease() {
             "x",
             Attach::New,
         ));
-        let terms = Terms { ranges: vec![(key("jobs"), KeyRange::of_prefix("job/"))], lease: Some(7) };
+        let options = TxnOptions { ranges: vec![(key("jobs"), KeyRange::of_prefix("job/"))], lease: Some(7) };
         let CommitOutcome::Committed(first) =
-            client.commit(first_job.clone()).with_terms(terms.clone()).await
+            client.commit(first_job.clone()).with_options(options.clone()).await
         else {
             panic!("refused")
         };
         assert_eq!(first.lease, Some(7));
-        match client.commit(first_job).with_terms(terms.clone()).await {
+        match client.commit(first_job).with_options(options.clone()).await {
             CommitOutcome::NotCommitted(Reason::ConditionFailed { mod_revision, .. }) => {
                 assert_eq!(mod_revision, Some(first.revision));
             }
             outcome => panic!("{outcome:?}"),
         }
-        let both = client.commit(grant.clone()).with_terms(Terms::default()).with_bound_lease().await;
+        let both = client.commit(grant.clone()).with_options(TxnOptions::default()).with_bound_lease().await;
         assert!(matches!(both, CommitOutcome::NotCommitted(_)), "one of the options was ignored: {both:?}");
-        let taken = client.commit(grant.clone()).with_terms(terms).await;
+        let taken = client.commit(grant.clone()).with_options(options).await;
         assert!(matches!(taken, CommitOutcome::NotCommitted(Reason::Refused(_))), "{taken:?}");
         let given = commit(&client, grant).await.lease.unwrap();
         assert!(given > 1 << 62, "{given}");

@@ -9,7 +9,7 @@ use kv_client::api::{
     Access, AuthChange, AuthError, Caller, Change, KeyRange, KvError, Operation, Transaction,
 };
 use kv_client::{Client, CommitOutcome, Outcome};
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use kv_server_node::types::watch::{PAGE_SIZE_MAX, Selection, Update, Watch};
 use kv_server_node::types::{Error, RequestContext};
 use raft_node::machine::HistoryLimits;
@@ -282,7 +282,7 @@ fn a_new_watch_may_begin_at_a_compaction_but_not_before() {
         let mut stream = Stream::open(&cluster, others(leader)[0], Caller::Anyone).await;
         let first = put(&client, "a", "1").await;
         let second = put(&client, "a", "2").await;
-        cluster.port(leader).compact(RequestContext::port(), second).await.unwrap();
+        cluster.port(leader).compact(RequestContext::internal(), second).await.unwrap();
         let refused = stream.add(0, Watch { start: Some(first), ..prefix("a") }).await;
         assert_eq!(refused, Err(KvError::Compacted { after: first }.into()));
         stream.add(0, Watch { start: Some(second), ..prefix("a") }).await.unwrap();
@@ -309,7 +309,7 @@ fn a_write_wakes_only_the_streams_that_watch_its_key_and_they_share_its_page() {
         let waker = Waker::from(Arc::clone(&wakes));
         let mut streams = Vec::new();
         for number in 0..10_000 {
-            let mut subscription = port.subscribe(RequestContext::port(), None).await.unwrap();
+            let mut subscription = port.subscribe(RequestContext::internal(), None).await.unwrap();
             let keys = KeyRange::of_key(format!("key {}", number / 2));
             subscription.add(0, Watch { keys, ..Watch::default() }).await.unwrap();
             assert!(subscription.poll_update(&mut Context::from_waker(&waker)).is_pending());

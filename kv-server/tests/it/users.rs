@@ -247,7 +247,7 @@ fn a_token_is_valid_on_every_node_until_the_password_changes() {
             (Caller::Root, &name, true),
             (Caller::Root, &write.to_string(), true),
         ] {
-            let context = RequestContext { login: caller.clone().into(), ..RequestContext::port() };
+            let context = RequestContext { login: caller.clone().into(), ..RequestContext::internal() };
             assert_eq!(port.own_write(context, text.clone()).await.is_ok(), is_own, "{caller:?} {text}");
         }
     });

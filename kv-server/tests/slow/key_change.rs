@@ -68,7 +68,7 @@ async fn use_client(cluster: &Cluster, client: &Client, name: &str, is_over: &At
 async fn use_port(cluster: &Cluster, node: u64, is_over: &AtomicBool) {
     let port = cluster.port(node);
     while !is_over.load(Ordering::Relaxed) {
-        let reply = port.write(RequestContext::port(), put("port", "v")).await;
+        let reply = port.write(RequestContext::internal(), put("port", "v")).await;
         assert!(matches!(reply, Ok(WriteReply::Committed { .. })), "{reply:?}");
         cluster.clock.sleep(SECOND / 5).await;
     }

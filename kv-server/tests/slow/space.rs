@@ -158,7 +158,7 @@ fn a_burst_fills_each_kind_of_limit_and_no_more() {
             let port = cluster.port(follower);
             let value = "v".repeat(95);
             let puts =
-                (0..120).map(|n| port.write(RequestContext::port(), put(&format!("a/{n:03}"), &value)));
+                (0..120).map(|n| port.write(RequestContext::internal(), put(&format!("a/{n:03}"), &value)));
             let committed = join_all(puts).await.iter().flatten().count() as u64;
             assert!(expected.contains(&committed), "{committed} is not in {expected:?}");
             assert_eq!(count(&client, "a/").await, committed);

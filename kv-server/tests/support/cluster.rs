@@ -177,7 +177,7 @@ impl Cluster {
         let disk = self.disks[&node].open(&runtime);
         let members = self.disks.keys().map(|id| (*id, address(*id).to_string())).collect();
         let mut config = ServerConfig::new(NodeConfig::new(node, members), Security::insecure());
-        config.node.host.unsaved_size_max = UNSAVED_SIZE_MAX;
+        config.node.engine.unsaved_size_max = UNSAVED_SIZE_MAX;
         (self.configure)(&mut config);
         change(&mut config);
         let starting = Server::start(runtime.clone(), disk, socket, config, Arc::new(Literal));

@@ -26,7 +26,7 @@ pub(crate) fn delay_links(cluster: &Cluster, delay: Duration) {
 pub(crate) async fn grant(port: &LocalServer, key: &'static str, ttl_ms: u64) -> u64 {
     let put = Operation::put_with(key, "", Attach::New);
     let grant = Transaction { grant_ms: Some(ttl_ms), ..Transaction::default().then(put) };
-    match port.commit(RequestContext::port(), grant.into()).await.unwrap() {
+    match port.commit(RequestContext::internal(), grant.into()).await.unwrap() {
         CommitReply::Committed(performed) => performed.lease.unwrap(),
         other => panic!("{other:?}"),
     }

@@ -25,7 +25,7 @@ impl Port {
         let reader = AnswerMemory::new(cluster.clock.clone(), 1 << 20).reader();
         Self {
             node: cluster.port(node),
-            context: RequestContext { reader: Some(reader), ..RequestContext::port() },
+            context: RequestContext { reader: Some(reader), ..RequestContext::internal() },
         }
     }
 

@@ -163,7 +163,7 @@ impl Port {
 
     /// Writes without HTTP, and returns the revision.
     pub(crate) async fn write(&self, op: WriteOp) -> u64 {
-        match self.node.write(RequestContext::port(), op).await {
+        match self.node.write(RequestContext::internal(), op).await {
             Ok(WriteReply::Committed { revision, .. }) => revision,
             outcome => panic!("{outcome:?}"),
         }
@@ -187,12 +187,12 @@ impl Port {
             what: Wanted::Keys,
             consistency: Consistency::Linearizable,
         };
-        self.node.read(RequestContext::port(), request).await.unwrap().items
+        self.node.read(RequestContext::internal(), request).await.unwrap().items
     }
 
     /// Compacts the revisions before `revision`.
     pub(crate) async fn compact(&self, revision: u64) {
-        self.node.compact(RequestContext::port(), revision).await.unwrap();
+        self.node.compact(RequestContext::internal(), revision).await.unwrap();
     }
 
     /// Limits the history to `size_max` bytes, and waits until it has lost `revision`.

@@ -11,7 +11,7 @@ use rpc_core::runtime::Runtime;
 use super::{DUTY_TIMEOUT, ticks};
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::proposals::Proposals;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 
 /// Time between two attempts to repair the lost versions. A member that has them may be back.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -22,27 +22,27 @@ const TICK_PAUSE: Duration = Duration::from_millis(250);
 pub(super) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     tokio::select! {
         biased;
-        () = keep_purging(&lifecycle.host, &lifecycle.runtime, &running) => {}
+        () = keep_purging(&lifecycle.engine, &lifecycle.runtime, &running) => {}
         () = tend_lost_versions(&lifecycle, &running, &proposals) => {}
     }
 }
 
-async fn keep_purging(host: &AnyHost, runtime: &Runtime, running: &Running) {
+async fn keep_purging(engine: &AnyEngine, runtime: &Runtime, running: &Running) {
     loop {
-        let last = host.damage().purge_asked().await;
+        let last = engine.damage().purge_asked().await;
         let is_purged = running.metrics.borrow_watched().purged.is_some_and(|purged| purged.index >= last);
-        if is_purged || host.applied().index() < Some(last) {
+        if is_purged || engine.applied().index() < Some(last) {
             continue;
         }
         // If this fails, the next round of repairs asks again.
-        if runtime.timeout(DUTY_TIMEOUT, purge_log(host, running, last)).await.unwrap_or(false) {
-            host.damage().note_repair(&format!("the log up to entry {last}"), "the saved state");
+        if runtime.timeout(DUTY_TIMEOUT, purge_log(engine, running, last)).await.unwrap_or(false) {
+            engine.damage().note_repair(&format!("the log up to entry {last}"), "the saved state");
         }
     }
 }
 
 /// Purges the entries up to `last`, which is applied. Returns false if Raft has stopped.
-pub(super) async fn purge_log(host: &AnyHost, running: &Running, last: u64) -> bool {
+pub(super) async fn purge_log(engine: &AnyEngine, running: &Running, last: u64) -> bool {
     // The whole state is saved first. Snapshots that end before this index are useless from now on.
     let mut metrics = running.metrics.clone();
     if running.raft.trigger().snapshot().await.is_err()
@@ -50,23 +50,23 @@ pub(super) async fn purge_log(host: &AnyHost, running: &Running, last: u64) -> b
     {
         return false;
     }
-    host.snapshots.set_log_purged(last);
+    engine.snapshots.set_log_purged(last);
     running.raft.trigger().purge_log(last).await.is_ok()
 }
 
 /// Asks the other members for the lost versions now and then, and drops them if they are in the way.
 async fn tend_lost_versions(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
-    let host = &lifecycle.host;
+    let engine = &lifecycle.engine;
     loop {
         let is_asked = tokio::select! {
             biased;
-            () = host.damage().compaction_asked() => true,
+            () = engine.damage().compaction_asked() => true,
             goes_on = lifecycle.pause(RETRY_INTERVAL) => if goes_on { false } else { return },
         };
-        if host.only_member().is_none() {
-            host.repair_lost_versions().await;
+        if engine.only_member().is_none() {
+            engine.repair_lost_versions().await;
         }
-        if is_asked && host.lost_version_count() > 0 && running.leads() {
+        if is_asked && engine.lost_version_count() > 0 && running.leads() {
             drop_lost_history(lifecycle, running, proposals).await;
         }
     }
@@ -75,7 +75,7 @@ async fn tend_lost_versions(lifecycle: &Lifecycle, running: &Running, proposals:
 /// Shortens the history of the cluster until it has no version that this leader has lost.
 async fn drop_lost_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
     tracing::warn!("the oldest history is dropped early, because a version in it is damaged");
-    while lifecycle.host.lost_version_count() > 0 && running.leads() {
+    while lifecycle.engine.lost_version_count() > 0 && running.leads() {
         let has_more = ticks::tick(&lifecycle.runtime, running, proposals, true).await;
         if !has_more && !lifecycle.pause(TICK_PAUSE).await {
             return;

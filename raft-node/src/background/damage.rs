@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Starts the task. It does not wait for Raft, whose start applies entries.
 pub(crate) fn start(lifecycle: &Arc<Lifecycle>, dialer: Dialer) {
-    lifecycle.host.damage().set_repairer(true);
+    lifecycle.engine.damage().set_repairer(true);
     let lifecycle = Arc::clone(lifecycle);
     lifecycle.runtime.clone().spawn("repair", async move {
         let mut phase = lifecycle.phase();
@@ -33,18 +33,18 @@ pub(crate) fn start(lifecycle: &Arc<Lifecycle>, dialer: Dialer) {
             _ = phase.wait_until(|phase| matches!(phase, Phase::Draining | Phase::Stopped(_))) => None,
         };
         if let Some(error) = failure {
-            let what = lifecycle.host.damage().fatal().unwrap_or_else(|| error.to_string());
+            let what = lifecycle.engine.damage().fatal().unwrap_or_else(|| error.to_string());
             record(&lifecycle, what.clone()).await;
             lifecycle.set_phase(Phase::Stopped(StopReason::Damaged(format!("the data is damaged: {what}"))));
         }
-        lifecycle.host.damage().set_repairer(false);
+        lifecycle.engine.damage().set_repairer(false);
     });
 }
 
 /// Returns the reason once the node must stop.
 async fn keep_repairing(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Error {
     loop {
-        lifecycle.host.damage().reported().await;
+        lifecycle.engine.damage().reported().await;
         match repair_reported(lifecycle, dialer).await {
             Ok(()) => {}
             Err(error) if is_out_of_descriptors(&error) => lifecycle.runtime.sleep(ROUND_PAUSE).await,
@@ -58,7 +58,7 @@ async fn repair_reported(lifecycle: &Lifecycle, dialer: &Dialer) -> io::Result<(
     let damaged_count = &lifecycle.findings.damaged_count;
     let mut asking_since = lifecycle.runtime.now();
     loop {
-        if let Some(what) = lifecycle.host.damage().fatal() {
+        if let Some(what) = lifecycle.engine.damage().fatal() {
             return Err(disk::damaged(what));
         }
         let mut donors = donors(lifecycle, dialer);
@@ -90,7 +90,7 @@ fn are_quorum(lifecycle: &Lifecycle, donors: &Donors) -> bool {
     let running = lifecycle.running();
     let stored = match running {
         Some(running) => Arc::clone(&running.metrics.borrow_watched().membership_config),
-        None => Arc::new(lifecycle.host.membership()),
+        None => Arc::new(lifecycle.engine.membership()),
     };
     let address_of = |member: &Member| match running {
         Some(running) => running.network.addresses.of(member.incarnation, &member.address),
@@ -116,7 +116,7 @@ fn donors(lifecycle: &Lifecycle, dialer: &Dialer) -> Donors {
             });
             others.iter().map(|it| running.network.addresses.of(it.name.incarnation, &it.address)).collect()
         }
-        None => addresses_at_start(&lifecycle.config, &lifecycle.host.membership(), identity.name()),
+        None => addresses_at_start(&lifecycle.config, &lifecycle.engine.membership(), identity.name()),
     };
     Donors::new(dialer.clone(), identity.cluster.unwrap_or_default(), identity.name(), addresses)
 }

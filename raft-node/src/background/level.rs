@@ -27,14 +27,14 @@ use crate::state::levels::SERVING_LEVEL;
 pub(crate) async fn keep_raised(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     // Nothing else may be in the log before the entry that establishes the cluster.
     let mut applied = running.raft.watch_apply_progress();
-    if applied.wait_until(|_| lifecycle.host.cluster().is_some()).await.is_err() {
+    if applied.wait_until(|_| lifecycle.engine.cluster().is_some()).await.is_err() {
         return;
     }
     let leads = |roles: &RoleView| roles.state == ServerState::Leader;
     let (mut roles, level_max) = (running.roles.clone(), lifecycle.level_allowed());
-    while lifecycle.host.level() < level_max && roles.wait_until(leads).await.is_ok() {
+    while lifecycle.engine.level() < level_max && roles.wait_until(leads).await.is_ok() {
         let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
-        while lifecycle.host.level() < level_max && leads(&roles.current()) {
+        while lifecycle.engine.level() < level_max && leads(&roles.current()) {
             let next = lifecycle.runtime.now() + intervals.exact();
             raise(&lifecycle, &running, &proposals).await;
             if !lifecycle.pause(next - lifecycle.runtime.now()).await {
@@ -48,11 +48,11 @@ pub(crate) async fn keep_raised(lifecycle: Arc<Lifecycle>, running: Running, pro
 /// and cost the cluster a member.
 pub(super) async fn report_passed_hold(lifecycle: Arc<Lifecycle>, running: Running) {
     let Some(&held) = lifecycle.options.level_hold.get() else { return };
-    if running.raft.watch_apply_progress().wait_until(|_| lifecycle.host.level() > held).await.is_ok() {
+    if running.raft.watch_apply_progress().wait_until(|_| lifecycle.engine.level() > held).await.is_ok() {
         tracing::warn!(
             "the format level cannot be held at {held}: the cluster is at level {} already, which older programs \
              cannot read. This node goes on at that level",
-            lifecycle.host.level()
+            lifecycle.engine.level()
         );
     }
 }
@@ -110,7 +110,7 @@ async fn raise(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) 
     // No member is added from here on. Those that were added in the meantime have not been asked.
     let Ok(_changed) = lifecycle.changed.try_lock() else { return };
     let asked = supported.into_iter().map(|(member, _)| member.name);
-    if level > lifecycle.host.level() && running.others().into_iter().map(|member| member.name).eq(asked) {
+    if level > lifecycle.engine.level() && running.others().into_iter().map(|member| member.name).eq(asked) {
         // The result does not matter: the next check looks at the state again.
         proposals.order(running, &Order::Raise { level }, lifecycle.runtime.now() + PROPOSAL_TIMEOUT).await;
     }

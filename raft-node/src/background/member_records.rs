@@ -17,7 +17,7 @@ use crate::consensus::old_copy::MemberRecords;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::plant;
 use crate::requests::membership::is_half_changed;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::registry::address_in;
 use crate::types::Member;
 
@@ -87,7 +87,7 @@ async fn moved(
         let (there, here) = join(ask(&written.address), ask(&found.address)).await;
         let is_member = |other: &Introduction| other.name.incarnation == incarnation;
         // An operator may name a new address while the old one still works.
-        let is_ordered = is_ordered(&lifecycle.host, *id, &found.address);
+        let is_ordered = is_ordered(&lifecycle.engine, *id, &found.address);
         if there.as_ref().is_some_and(is_member) && !is_ordered
             || here.as_ref().is_some_and(|it| !is_member(it))
         {
@@ -109,8 +109,8 @@ async fn moved(
 }
 
 /// Returns whether an operator has set `address` as a peer URL of the member to which a node belongs.
-fn is_ordered(host: &AnyHost, node: u64, address: &str) -> bool {
-    let (_, _, registry) = host.members();
+fn is_ordered(engine: &AnyEngine, node: u64, address: &str) -> bool {
+    let (_, _, registry) = engine.members();
     registry.of_node(node).is_some_and(|member| member.peer_urls.iter().any(|url| address_in(url) == address))
 }
 

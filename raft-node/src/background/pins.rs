@@ -9,8 +9,8 @@ use crate::snapshot::breathe;
 /// Checks the pins until the node stops.
 pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
     while lifecycle.pause_for_state(INTERVAL).await {
-        lifecycle.host.check_pins();
-        while lifecycle.host.remove_unpinned() {
+        lifecycle.engine.check_pins();
+        while lifecycle.engine.remove_unpinned() {
             breathe().await;
         }
     }

@@ -37,20 +37,20 @@ async fn adjust(
     budgets: &mut BTreeMap<u64, HistoryBudget>,
 ) {
     let history = &lifecycle.options.history;
-    let limits = history.limits().unwrap_or_else(|| lifecycle.host.history_limits());
+    let limits = history.limits().unwrap_or_else(|| lifecycle.engine.history_limits());
     // A leader without a setting keeps the size that an earlier one has set.
     let has_set_size = history.has_size() || limits.size_max != HistoryLimits::DEFAULT.size_max;
     let mut wanted = None;
     if !has_set_size {
         ask_members(&lifecycle.runtime, running, budgets).await;
-        let own = history.budget(&lifecycle.disk, &lifecycle.host);
+        let own = history.budget(&lifecycle.disk, &lifecycle.engine);
         let budget = budgets.values().fold(own, |least, other| HistoryBudget {
             size_max: least.size_max.min(other.size_max),
             memory_max: least.memory_max.min(other.memory_max),
         });
         wanted = Some(Retention { age_ms_min: RETAINED_AGE_MS.min(limits.age_ms_max), budget });
     }
-    if is_worth_logging(lifecycle.host.retention(), wanted) {
+    if is_worth_logging(lifecycle.engine.retention(), wanted) {
         tracing::debug!(?wanted, "retention of the history");
         // The result does not matter: the next check looks at the state again.
         proposals.order(running, &Order::Retain(wanted), lifecycle.runtime.now() + DUTY_TIMEOUT).await;

@@ -36,7 +36,7 @@ pub(super) async fn publish(lifecycle: Arc<Lifecycle>, running: Running) {
         if lifecycle.settings.is_address_guessed && !lifecycle.hears_leader() {
             continue;
         }
-        if is_published(&lifecycle.config, &lifecycle.host, &running, &profile) {
+        if is_published(&lifecycle.config, &lifecycle.engine, &running, &profile) {
             pause = IDLE_PAUSE;
             continue;
         }
@@ -69,7 +69,7 @@ pub(super) async fn pursue(lifecycle: Arc<Lifecycle>) {
     let mut logged = Vec::new();
     while lifecycle.pause_for_state(INTERVAL).await {
         let Ok(work) = Work::of_leader(&lifecycle) else { continue };
-        let (_, membership, registry) = lifecycle.host.members();
+        let (_, membership, registry) = lifecycle.engine.members();
         let steps = registry.members.iter().map(|member| async {
             let step = lifecycle.runtime.timeout(STEP_TIMEOUT, step(&work, member, &membership)).await;
             Some((member.id, step.ok()?.err()?))

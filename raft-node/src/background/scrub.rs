@@ -7,11 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::host::StoredRows;
 use crate::lifecycle::Lifecycle;
+use crate::mvcc::StoredRows;
 use crate::plant;
 use crate::requests::defragment;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::damage::Suspect;
 use crate::storage::log::record::{decode_meta, encode_meta};
 use crate::storage::log::stored::StoredLog;
@@ -43,7 +43,7 @@ pub(super) async fn watch_files(lifecycle: Arc<Lifecycle>) {
         let checked = lifecycle.repairer.run(move |_, _| store.check_files()).await;
         if let Err(error) = checked.and(lifecycle.scrub_identity().await) {
             // Other failures of the disk show at its next sync.
-            lifecycle.host.damage().report(&error);
+            lifecycle.engine.damage().report(&error);
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) async fn keep_scrubbing(lifecycle: Arc<Lifecycle>) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return,
             Err(error) => {
                 tracing::warn!(%error, "the scrubber could not read all data");
-                lifecycle.host.damage().report(&error);
+                lifecycle.engine.damage().report(&error);
             }
         }
     }
@@ -87,17 +87,17 @@ async fn make_pass(lifecycle: &Lifecycle) -> io::Result<Pass> {
 
     // A busy node writes faster than this reads, so later entries and versions are left to the next pass.
     let last_index = lifecycle.log.bounds().last.map_or(0, |last| last.index);
-    let revision = lifecycle.host.applied().revision;
+    let revision = lifecycle.engine.applied().revision;
     let mut next = Some(0);
     while let Some(from) = next.filter(|from| *from <= last_index) {
         let scanned = step(lifecycle, move |_, log| log.scan(from)).await?;
-        repair(&lifecycle.host, scanned.suspects).await?;
+        repair(&lifecycle.engine, scanned.suspects).await?;
         next = scanned.next;
     }
     let mut next = (!plant::COLD_DATA_UNREAD.is_planted()).then(Bytes::new);
     while let Some(from) = next {
         let scanned = step(lifecycle, move |rows, _| rows.scan(&from)).await?;
-        repair(&lifecycle.host, scanned.suspects).await?;
+        repair(&lifecycle.engine, scanned.suspects).await?;
         next = scanned.next.map(|key| StoredRows::skip_versions_after(revision, key));
     }
 
@@ -115,12 +115,12 @@ async fn scrub_files(lifecycle: &Lifecycle) -> io::Result<()> {
         let store = Arc::clone(&lifecycle.disk.store);
         let Some(file) = step(lifecycle, move |_, _| store.scrub_file(position)).await? else { break };
         for part in file.rewritten {
-            lifecycle.host.damage().note_repair(&part, "memory");
+            lifecycle.engine.damage().note_repair(&part, "memory");
         }
         for part in file.awaiting_save {
             // Values may stay in the damaged file. The rest of the pass then finds them.
             defragment::save_removals(lifecycle).await?;
-            lifecycle.host.damage().note_repair(part, "memory");
+            lifecycle.engine.damage().note_repair(part, "memory");
         }
     }
     Ok(())
@@ -141,10 +141,10 @@ async fn step<T: Send + 'static>(
     if goes_on { Ok(result) } else { Err(io::ErrorKind::Interrupted.into()) }
 }
 
-async fn repair(host: &AnyHost, suspects: Vec<Suspect>) -> io::Result<()> {
+async fn repair(engine: &AnyEngine, suspects: Vec<Suspect>) -> io::Result<()> {
     if suspects.is_empty() {
         return Ok(());
     }
-    host.damage().add(suspects);
-    if host.damage().all_repaired().await { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+    engine.damage().add(suspects);
+    if engine.damage().all_repaired().await { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
 }

@@ -31,19 +31,19 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>, running: Running, proposals
         let is_full = lifecycle.space.check();
         // `running.metrics` may say this later than `roles`, for which the task waits below.
         let leads = roles.current().state == ServerState::Leader;
-        let (now, applied) = (lifecycle.runtime.now(), lifecycle.host.applied().log_id);
+        let (now, applied) = (lifecycle.runtime.now(), lifecycle.engine.applied().log_id);
         let mut wait = INTERVAL;
         if is_full && leads {
             match find_successor(&lifecycle.runtime, &running).await {
                 Successor::Ready(id) => give_way(&running, id).await,
                 Successor::Behind => wait = lifecycle.config.timers.heartbeat,
                 Successor::None => {
-                    ticks::free_space(&lifecycle.host, &lifecycle.runtime, &running, &proposals).await
+                    ticks::free_space(&lifecycle.engine, &lifecycle.runtime, &running, &proposals).await
                 }
             }
         }
         let has_paused = reclaimed.is_none_or(|(at, last)| applied > last && now >= at + RECLAIM_PAUSE);
-        if is_full && (has_paused || defragment::is_due(&lifecycle.disk, &lifecycle.host)) {
+        if is_full && (has_paused || defragment::is_due(&lifecycle.disk, &lifecycle.engine)) {
             reclaimed = Some((now, applied));
             if let Err(error) = defragment::begin(&lifecycle).await {
                 tracing::warn!(%error, "the space of deleted keys is not usable yet");

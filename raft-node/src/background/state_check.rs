@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use rpc_core::endpoint::Lane;
 
-use crate::host::Mark;
 use crate::lifecycle::{Lifecycle, Running};
+use crate::mvcc::Mark;
 use crate::network::{Target, method};
 use crate::storage;
 
@@ -34,7 +34,8 @@ pub(crate) async fn watch(lifecycle: Arc<Lifecycle>, running: Running) {
             .zip(answers)
             .filter_map(|(member, marks)| Some((voters.contains(&member.name.id), marks.ok()?)))
             .collect();
-        let Some(Difference { index, is_outvoted }) = compare(&lifecycle.host.marks(), &theirs, voters.len())
+        let Some(Difference { index, is_outvoted }) =
+            compare(&lifecycle.engine.marks(), &theirs, voters.len())
         else {
             continue;
         };
@@ -46,7 +47,7 @@ pub(crate) async fn watch(lifecycle: Arc<Lifecycle>, running: Running) {
         if let Err(error) = refused {
             tracing::error!(%error, "the data could not be marked as damaged");
         }
-        lifecycle.host.damage().give_up(storage::other_state(index));
+        lifecycle.engine.damage().give_up(storage::other_state(index));
         return;
     }
 }

@@ -10,7 +10,7 @@ use crate::consensus::clock::IDLE_TICK_INTERVAL;
 use crate::lifecycle::{Lifecycle, Running};
 use crate::requests::proposals::Proposals;
 use crate::requests::sessions::capacity;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::entry::{EntryContent, Order};
 use crate::state::session::lifetime;
 
@@ -26,7 +26,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
             continue;
         }
         limit_history(&lifecycle, &running, &proposals).await;
-        let due_ms = match lifecycle.host.due_ms() {
+        let due_ms = match lifecycle.engine.due_ms() {
             Ok(due_ms) => due_ms,
             Err(error) => return lifecycle.fail(error),
         };
@@ -34,9 +34,9 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
             continue;
         }
         let has_more = tick(&lifecycle.runtime, &running, &proposals, false).await;
-        lifecycle.host.between_rounds().await;
-        let due_ms = lifecycle.host.due_ms().ok().flatten();
-        let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(lifecycle.host.applied().time_ms));
+        lifecycle.engine.between_rounds().await;
+        let due_ms = lifecycle.engine.due_ms().ok().flatten();
+        let until_due = due_ms.map(|due_ms| due_ms.saturating_sub(lifecycle.engine.applied().time_ms));
         wait = match until_due {
             _ if has_more => PAUSE,
             Some(ms) => Duration::from_millis(ms).clamp(PAUSE, INTERVAL),
@@ -47,32 +47,34 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
 
 /// Returns whether sessions or the history need a tick now. Each one is a write to all disks, so an idle cluster takes few.
 fn needs_tick(lifecycle: &Lifecycle, running: &Running) -> bool {
-    let host = &lifecycle.host;
+    let engine = &lifecycle.engine;
     // This keeps the clock running, which takes a longer pause for a suspended machine.
     let clock_ms = lifecycle.clock_ms(running);
-    let sessions = host.sessions();
-    let has_short_sessions = lifetime::shortened(sessions.sessions, capacity(host)).is_some();
-    if has_short_sessions || is_history_crowded(&lifecycle.host) {
+    let sessions = engine.sessions();
+    let has_short_sessions = lifetime::shortened(sessions.sessions, capacity(engine)).is_some();
+    if has_short_sessions || is_history_crowded(&lifecycle.engine) {
         return true;
     }
 
-    let Some(expiry_ms) = sessions.expiry_ms.into_iter().chain(host.history_expiry_ms()).min() else {
+    let Some(expiry_ms) = sessions.expiry_ms.into_iter().chain(engine.history_expiry_ms()).min() else {
         return false;
     };
-    let next_tick_ms = host.applied().time_ms + IDLE_TICK_INTERVAL.as_millis() as u64;
+    let next_tick_ms = engine.applied().time_ms + IDLE_TICK_INTERVAL.as_millis() as u64;
     clock_ms >= expiry_ms.min(next_tick_ms)
 }
 
 /// Returns whether the history is above its limits or was cut short. That ends within minutes of the cluster clock.
-fn is_history_crowded(host: &AnyHost) -> bool {
-    let history = host.history_use();
-    host.has_excess_history() || history.size > host.history_limits().size_max || history.cut_to_ms.is_some()
+fn is_history_crowded(engine: &AnyEngine) -> bool {
+    let history = engine.history_use();
+    engine.has_excess_history()
+        || history.size > engine.history_limits().size_max
+        || history.cut_to_ms.is_some()
 }
 
 /// Sets the limits of the cluster's history to those of this leader, if it has any.
 async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Proposals) {
     if let Some(limits) = lifecycle.options.history.limits()
-        && lifecycle.host.history_limits() != limits
+        && lifecycle.engine.history_limits() != limits
     {
         // The next round looks at the state again.
         proposals.order(running, &Order::LimitHistory(limits), lifecycle.runtime.now() + TIMEOUT).await;
@@ -80,14 +82,19 @@ async fn limit_history(lifecycle: &Lifecycle, running: &Running, proposals: &Pro
 }
 
 /// Removes the history, because the disk is full.
-pub(crate) async fn free_space(host: &AnyHost, runtime: &Runtime, running: &Running, proposals: &Proposals) {
-    while host.has_history() && tick(runtime, running, proposals, true).await {}
+pub(crate) async fn free_space(
+    engine: &AnyEngine,
+    runtime: &Runtime,
+    running: &Running,
+    proposals: &Proposals,
+) {
+    while engine.has_history() && tick(runtime, running, proposals, true).await {}
 }
 
 /// Advances the cluster clock by `time` at once. Returns whether that is known to be committed.
 pub(crate) async fn skip(lifecycle: &Lifecycle, proposals: &Proposals, time: Duration) -> bool {
     let Some(running) = lifecycle.running() else { return false };
-    let clock_ms = lifecycle.host.applied().time_ms + time.as_millis() as u64;
+    let clock_ms = lifecycle.engine.applied().time_ms + time.as_millis() as u64;
     let order = Order::Tick { wall_ms: lifecycle.runtime.wall_ms(), frees_space: false };
     let Ok(entry) = EntryContent::encode_order(&order, clock_ms) else { return false };
     proposals.propose_bytes(running, entry, lifecycle.runtime.now() + TIMEOUT).await.is_ok()

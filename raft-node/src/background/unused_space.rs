@@ -25,7 +25,7 @@ pub(super) async fn watch(lifecycle: Arc<Lifecycle>) {
 /// Removes unused snapshot files until the node stops.
 pub(super) async fn expire_snapshots(lifecycle: Arc<Lifecycle>) {
     while lifecycle.pause(SNAPSHOTS_INTERVAL).await {
-        if let Err(error) = lifecycle.host.snapshots.expire(lifecycle.space.shortage().is_some()).await {
+        if let Err(error) = lifecycle.engine.snapshots.expire(lifecycle.space.shortage().is_some()).await {
             tracing::warn!(%error, "an old snapshot file was not removed");
         }
     }
@@ -37,7 +37,7 @@ async fn give_back(lifecycle: &Lifecycle) -> io::Result<()> {
         return Ok(());
     }
     // The store learns what a removal frees only when it saves it.
-    if lifecycle.host.removed_size().min(space.used) >= GAIN_MIN {
+    if lifecycle.engine.removed_size().min(space.used) >= GAIN_MIN {
         defragment::save_removals(lifecycle).await?;
     }
     if is_worth_copying(lifecycle.disk.store.value_space()?) {

@@ -124,7 +124,7 @@ impl Lifecycle {
     pub(crate) fn progress(&self) -> Progress {
         let bounds = self.log.bounds();
         // After the installation of a snapshot, the log is updated slightly later than the state.
-        let last = bounds.last.max(bounds.purged).max(self.host.applied().log_id);
+        let last = bounds.last.max(bounds.purged).max(self.engine.applied().log_id);
         Progress { vote: bounds.vote.map(Into::into).unwrap_or_default(), last: LogPosition::from(last) }
     }
 

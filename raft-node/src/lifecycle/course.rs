@@ -45,7 +45,7 @@ impl Lifecycle {
     }
 
     fn raft_facts(&self, running: &Running) -> RaftFacts {
-        let age = self.age(self.host.applied().index());
+        let age = self.age(self.engine.applied().index());
         let metrics = running.metrics.borrow_watched();
         let membership = &metrics.membership_config;
         let leads_alone =
@@ -218,7 +218,7 @@ impl Lifecycle {
         // An error means that it has ended already.
         let _ = running.end().await;
         // The next start refuses before it applies its log, and shows the operator only what is saved.
-        if let Err(error) = self.host.save().and(self.log.sync().await) {
+        if let Err(error) = self.engine.save().and(self.log.sync().await) {
             tracing::warn!(%error, "the state could not be saved");
         }
     }

@@ -11,7 +11,7 @@ use crate::plant;
 impl Lifecycle {
     /// Returns the newest entry that this node knows to be committed.
     pub(super) fn witness(&self) -> Witness {
-        let applied = self.host.applied().log_id;
+        let applied = self.engine.applied().log_id;
         // After a crash, the state lacks entries that the log knows to be committed.
         let committed = LogPosition::from(self.log.bounds().committed.max(applied));
         let logged = self.logged(committed.index()).filter(|entry| entry.position == committed);
@@ -64,7 +64,7 @@ impl Lifecycle {
     /// Returns whether this state has reached the index of `theirs` without applying that command. Unlike a witness,
     /// this needs neither log to have the other's entries.
     fn has_bypassed(&self, theirs: Tip) -> bool {
-        let head = self.host.head();
+        let head = self.engine.head();
         let has_reached = head.last_applied.is_some_and(|last| last.index >= theirs.index);
         has_reached && head.lineage.descent_of(theirs) == Descent::Foreign
     }

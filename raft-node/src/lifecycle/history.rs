@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use crate::disk::Disk;
 use crate::machine::HistoryLimits;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::retention::HistoryBudget;
 
 /// Settings for the history. Only the first value of each counts.
@@ -33,9 +33,9 @@ impl HistorySettings {
     }
 
     /// Returns the budget for the history that this node can afford now. It shrinks as the disk fills up.
-    pub(crate) fn budget(&self, disk: &Disk, host: &AnyHost) -> HistoryBudget {
+    pub(crate) fn budget(&self, disk: &Disk, engine: &AnyEngine) -> HistoryBudget {
         let above_reserve = disk.space().ok().and_then(|space| space.free.checked_sub(space.reserve()));
-        let room = above_reserve.map_or(0, |free| free.saturating_add(host.history_use().size));
+        let room = above_reserve.map_or(0, |free| free.saturating_add(engine.history_use().size));
         HistoryBudget {
             size_max: (room / ROOM_PER_SIZE).min(SIZE_MAX),
             memory_max: self.memory_max.get().copied().unwrap_or(MEMORY_DEFAULT),

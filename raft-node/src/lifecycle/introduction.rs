@@ -36,7 +36,7 @@ impl Lifecycle {
             voters: other.and_then(|_| self.running()).map(voters),
             memory: self.memory(),
             seen_at,
-            installed: self.host.snapshots.installed(),
+            installed: self.engine.snapshots.installed(),
             info: Box::new(self.info(&identity, other)),
         }
     }
@@ -59,7 +59,7 @@ impl Lifecycle {
         listed.dedup();
 
         // The membership and the applied entry must be those of one moment, or they would look like a fork.
-        let head = self.host.head();
+        let head = self.engine.head();
         let member_info = |(id, member): (&u64, &Member)| MemberInfo {
             name: NodeName { id: *id, incarnation: member.incarnation },
             address: member.address.clone(),
@@ -86,7 +86,7 @@ impl Lifecycle {
             compares_histories: true,
             compares_contents: true,
             // A failed read has been reported as damage.
-            contents: self.knows_descendant(&head, other).then(|| self.host.contents().ok()).flatten(),
+            contents: self.knows_descendant(&head, other).then(|| self.engine.contents().ok()).flatten(),
             has_set_aside: self.settings.has_set_aside,
             known_cluster: known.map(|known| known.cluster),
             objection: objection.filter(|_| is_empty),
@@ -100,8 +100,8 @@ impl Lifecycle {
             tip: head.lineage.tip(),
             is_apart: other.is_some_and(|other| self.is_apart_from(other)),
             revision: head.revision(),
-            key_count: self.host.row_count() as u64,
-            written_ms: self.host.written_ms(),
+            key_count: self.engine.row_count() as u64,
+            written_ms: self.engine.written_ms(),
             has_writes: self.has_writes(identity),
             serves: !has_departed && !self.is_premature() && self.hears_leader(),
         }
@@ -122,7 +122,7 @@ impl Lifecycle {
     /// Returns whether clients may have changed the state since the cluster began.
     pub(super) fn has_writes(&self, identity: &Identity) -> bool {
         let Some(began) = &identity.ancestry else { return true };
-        let head = self.host.head();
+        let head = self.engine.head();
         // After a crash, acknowledged writes may be only in the log.
         let is_replaying = head.last_applied < self.start.log_end;
         is_replaying || began.is_left(head.revision(), head.rows_hash)
@@ -140,7 +140,7 @@ impl Lifecycle {
     /// Returns the name under which the cluster knows the node that introduced itself: found by its id or,
     /// after a replacement, by its address.
     fn known_as(&self, identity: &Identity, other: &Introduction) -> Option<NodeName> {
-        let (_, applied, registry) = self.host.members();
+        let (_, applied, registry) = self.engine.members();
         let is_awaited = |member: &Registration| {
             let is_there =
                 other.address.as_deref().is_some_and(|address| member.addresses().contains(&address));

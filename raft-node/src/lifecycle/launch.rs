@@ -80,7 +80,7 @@ impl Lifecycle {
             Err(IdentityError::Damaged(_)) => {
                 let _guard = self.identity_lock.lock().await;
                 self.identity().store(&self.disk).await?;
-                self.host.damage().note_repair("the file files/identity", "memory");
+                self.engine.damage().note_repair("the file files/identity", "memory");
                 Ok(())
             }
         }
@@ -108,9 +108,9 @@ impl Lifecycle {
         // A background task enables elections when the guard ends.
         config.enable_elect = self.guard.left(self.runtime.now()).is_zero() && self.may_stand();
         let clients = Clients(Arc::clone(network));
-        self.host.snapshots.set_log_purged(self.log.bounds().purged.map_or(0, |purged| purged.index));
+        self.engine.snapshots.set_log_purged(self.log.bounds().purged.map_or(0, |purged| purged.index));
         let raft =
-            Raft::new(identity.id, Arc::new(config), clients, self.log.clone(), self.host.clone()).await;
+            Raft::new(identity.id, Arc::new(config), clients, self.log.clone(), self.engine.clone()).await;
         let raft: RaftHandle = raft.map_err(io::Error::other)?;
         let metrics = raft.metrics();
         network.watch(metrics.clone());

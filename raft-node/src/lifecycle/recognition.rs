@@ -207,7 +207,7 @@ impl Lifecycle {
 
     /// Returns the address of a member in the replicated membership.
     fn written_address(&self, incarnation: u128) -> Option<String> {
-        let membership = self.host.membership();
+        let membership = self.engine.membership();
         let mut members = membership.nodes();
         let member = members.find(|(_, member)| member.incarnation == incarnation);
         member.map(|(_, member)| member.address.clone())

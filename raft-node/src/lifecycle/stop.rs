@@ -48,7 +48,7 @@ impl Lifecycle {
 
     /// Describes this node's data from memory.
     pub(crate) fn damaged_data(&self) -> DamagedData {
-        let is_widespread = self.host.damage().is_widespread();
-        DamagedData::new(self.identity().own_cluster(), &self.host.membership(), is_widespread)
+        let is_widespread = self.engine.damage().is_widespread();
+        DamagedData::new(self.identity().own_cluster(), &self.engine.membership(), is_widespread)
     }
 }

@@ -125,7 +125,7 @@ impl Lifecycle {
         if !self.availability.lacks_majority.load(Ordering::Relaxed) {
             return false;
         }
-        let lacks = 2 * self.host.membership().voter_ids().count() <= self.config.members.len();
+        let lacks = 2 * self.engine.membership().voter_ids().count() <= self.config.members.len();
         self.availability.lacks_majority.fetch_and(lacks, Ordering::Relaxed);
         lacks
     }
@@ -158,7 +158,8 @@ impl Lifecycle {
     }
 
     fn end_growing(self: &Arc<Self>) {
-        let is_over = |count| self.settings.is_forced || self.host.membership().voter_ids().count() >= count;
+        let is_over =
+            |count| self.settings.is_forced || self.engine.membership().voter_ids().count() >= count;
         if self.awaited_voters().is_some_and(is_over) {
             self.amend_identity(|identity| drop(identity.transit.take_if(|it| *it == Transit::Growing)));
         }
@@ -172,7 +173,7 @@ impl Lifecycle {
             return;
         }
         let id = running.name.id;
-        let (_, membership, registry) = self.host.members();
+        let (_, membership, registry) = self.engine.members();
         let is_registered = registry.of_node(id).is_some_and(|member| member.node == Some(id));
         if is_registered || membership.voter_ids().any(|voter| voter == id) {
             self.amend_identity(move |identity| drop(identity.transit.take_if(|it| is_rejoining(it))));

@@ -36,7 +36,7 @@ use super::part_window::{PART_SIZE, PartWindow};
 use super::{ELECTION_ROUND_TRIPS, Network, Target, method};
 use crate::consensus::freshness::Stamp;
 use crate::consensus::old_copy::MemberRecords;
-use crate::host::SnapshotSource;
+use crate::mvcc::SnapshotSource;
 use crate::snapshot::SnapshotFile;
 use crate::types::{LogId, Member, TypeConfig, command_size};
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use rpc_core::runtime::Instant;
 
 use super::Node;
-use crate::host::{Applied, Pin, PinError};
 use crate::machine::{StateMachine, VersionsRead};
+use crate::mvcc::{Applied, Pin, PinError};
 use crate::outcome::{Consistency, Read, ReadError};
 
 #[doc(hidden)]
@@ -26,7 +26,7 @@ impl<S: StateMachine> Node<S> {
         mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T> + Send,
     ) -> Result<Read<T>, ReadError> {
         let torn = self.prepare_read(consistency, deadline).await?;
-        let read = self.lifecycle.host.load(None, |rows, applied: &Applied| Ok((read(rows)?, *applied)));
+        let read = self.lifecycle.engine.load(None, |rows, applied: &Applied| Ok((read(rows)?, *applied)));
         let read =
             self.lifecycle.runtime.timeout_at(deadline, read).await.map_err(|_| ReadError::Deadline)?;
         let (value, applied) = read.map_err(|error| ReadError::Disk(disk_error(error)))?;
@@ -38,7 +38,7 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// Fails if `read` does. If a row on the disk is damaged, it waits for the repair.
     pub async fn load<T>(&self, mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>) -> io::Result<T> {
-        self.lifecycle.host.load(None, |rows, _| read(rows)).await.map_err(disk_error)
+        self.lifecycle.engine.load(None, |rows, _| read(rows)).await.map_err(disk_error)
     }
 
     /// As [`Node::read_pinned`].
@@ -50,7 +50,7 @@ impl<S: StateMachine> Node<S> {
         pin: &Pin,
         mut read: impl FnMut(&dyn VersionsRead) -> io::Result<T>,
     ) -> Result<T, PinError> {
-        self.lifecycle.host.load(Some(pin), |rows, _| read(rows)).await
+        self.lifecycle.engine.load(Some(pin), |rows, _| read(rows)).await
     }
 
     /// As [`Node::read_backup`].
@@ -58,12 +58,12 @@ impl<S: StateMachine> Node<S> {
     /// # Errors
     /// As [`Node::read_backup`].
     pub async fn load_backup(&self, name: String, offset: u64, length: usize) -> io::Result<Bytes> {
-        self.lifecycle.host.load_snapshot_part(name, offset, length).await
+        self.lifecycle.engine.load_snapshot_part(name, offset, length).await
     }
 
     /// Sets the memory in bytes for the values that these reads have loaded last. Default: 32 MiB.
     pub fn limit_cache(&self, size_max: usize) {
-        self.lifecycle.host.limit_cache(size_max);
+        self.lifecycle.engine.limit_cache(size_max);
     }
 }
 

@@ -11,7 +11,7 @@ use rpc_core::runtime::Runtime;
 
 use crate::config::NodeConfig;
 use crate::disk::{self, Disk};
-use crate::host::{Items, StoredRows};
+use crate::mvcc::{Items, StoredRows};
 use crate::repair::donors::{Dialer, Donors};
 use crate::repair::{ROUND_PAUSE, Repairer, addresses_at_start};
 use crate::resolver::KnownAddresses;

@@ -14,7 +14,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns the size in the applied state; `None` if none was ever ordered.
     #[doc(hidden)]
     pub fn cluster_size(&self) -> Option<ClusterSize> {
-        self.lifecycle.host.cluster_size()
+        self.lifecycle.engine.cluster_size()
     }
 
     /// Stores a size, if this node is the leader. Returns whether the size is known to be applied.

@@ -5,15 +5,15 @@ use rpc_core::runtime::Instant;
 
 use super::Node;
 use crate::command::Reply;
-use crate::host::{Amount, Compacted, MemoryUse, RowSpace};
 use crate::machine::StateMachine;
+use crate::mvcc::{Amount, Compacted, MemoryUse, RowSpace};
 use crate::state::entry::Order;
 
 impl<S: StateMachine> Node<S> {
     /// Returns the memory that the state is charged.
     #[doc(hidden)]
     pub fn memory_use(&self) -> MemoryUse {
-        self.lifecycle.host.memory_use()
+        self.lifecycle.engine.memory_use()
     }
 
     /// Makes all members drop some of the oldest history, as on a full disk, if this node is the leader. The last seconds stay.
@@ -30,19 +30,19 @@ impl<S: StateMachine> Node<S> {
     /// Returns the total of the existing rows with a prefix, or `None` while it needs [`Node::count_total`].
     #[doc(hidden)]
     pub fn total(&self, prefix: &[u8]) -> Option<Amount> {
-        self.lifecycle.host.total(prefix)
+        self.lifecycle.engine.total(prefix)
     }
 
     /// Does one short step of the count of a prefix. The total then follows all changes, until a snapshot is installed.
     #[doc(hidden)]
     pub fn count_total(&self, prefix: &Bytes) {
-        self.lifecycle.host.count_total(prefix);
+        self.lifecycle.engine.count_total(prefix);
     }
 
     /// Forgets the totals of all other prefixes.
     #[doc(hidden)]
     pub fn retain_totals(&self, prefixes: &[Bytes]) {
-        self.lifecycle.host.retain_totals(prefixes);
+        self.lifecycle.engine.retain_totals(prefixes);
     }
 
     /// Visits some rows with a prefix, removed ones included, ascending from `from`. Returns the key at which to continue.
@@ -57,12 +57,12 @@ impl<S: StateMachine> Node<S> {
         revision: u64,
         each: &mut dyn FnMut(&[u8], RowSpace),
     ) -> Result<Option<Bytes>, Compacted> {
-        self.lifecycle.host.walk_space(prefix, from, revision, each)
+        self.lifecycle.engine.walk_space(prefix, from, revision, each)
     }
 
     /// Returns whether this node has the outcome of a write, so that another attempt takes no space.
     #[doc(hidden)]
     pub fn has_outcome(&self, session: u64, sequence: u64) -> bool {
-        self.lifecycle.host.look_at_sessions(|sessions| sessions.has_record(session, sequence))
+        self.lifecycle.engine.look_at_sessions(|sessions| sessions.has_record(session, sequence))
     }
 }

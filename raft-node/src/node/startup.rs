@@ -80,7 +80,7 @@ impl<S: StateMachine> Node<S> {
     /// Returns whether the node has a state of its cluster, but one below [`SERVING_LEVEL`](crate::SERVING_LEVEL).
     #[doc(hidden)]
     pub fn has_old_format(&self) -> bool {
-        self.lifecycle.host.cluster().is_some() && !self.lifecycle.has_serving_level()
+        self.lifecycle.engine.cluster().is_some() && !self.lifecycle.has_serving_level()
     }
 
     /// Returns how the cluster began; `None` if the node has none, or an earlier version began it.

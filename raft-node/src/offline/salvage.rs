@@ -8,8 +8,8 @@ use rpc_core::runtime::Runtime;
 
 use super::{Basis, Founded, Founder, apply, copy_state, empty, establish};
 use crate::disk::{self, Disk};
-use crate::host::{DamagedRow, Host, HostConfig, Items, LostVersion, StoredRows};
 use crate::machine::StateMachine;
+use crate::mvcc::{DamagedRow, Engine, EngineConfig, Items, LostVersion, StoredRows};
 use crate::observe::status::LogPosition;
 use crate::state::any_machine::AnyMachine;
 use crate::state::damage::Suspect;
@@ -37,35 +37,35 @@ pub async fn salvage(
     machine: Arc<dyn StateMachine>,
     founder: &Founder,
 ) -> Result<(Founded, Losses), StartError> {
-    let mut host = empty(runtime, disk, Arc::clone(&machine))?;
+    let mut engine = empty(runtime, disk, Arc::clone(&machine))?;
     let salvaged = async {
         let Patched { mut versions, guessed_entries } = patch(old)?;
         let log = LogStore::open(old.clone(), runtime)?;
         let state =
-            Host::open(old.clone(), AnyMachine::new(machine), runtime.clone(), HostConfig::default())?;
-        copy_state(&state, &host, disk).await?;
+            Engine::open(old.clone(), AnyMachine::new(machine), runtime.clone(), EngineConfig::default())?;
+        copy_state(&state, &engine, disk).await?;
         for version in &mut versions {
             // Only a row that existed can have been removed.
             let before = version.revision.saturating_sub(1);
             version.may_be_removal &=
-                host.read_versions(|rows, _| rows.version(&version.key, before).is_some());
+                engine.read_versions(|rows, _| rows.version(&version.key, before).is_some());
         }
 
         for index in guessed_entries {
-            apply(&mut host, &log, index).await.map_err(explain)?;
-            let revision = host.applied().revision;
-            apply(&mut host, &log, index + 1).await.map_err(explain)?;
+            apply(&mut engine, &log, index).await.map_err(explain)?;
+            let revision = engine.applied().revision;
+            apply(&mut engine, &log, index + 1).await.map_err(explain)?;
             // The guess shows which rows the entry wrote, but no hash confirms their values.
-            versions.extend(host.versions_after(revision));
+            versions.extend(engine.versions_after(revision));
         }
-        apply(&mut host, &log, u64::MAX).await.map_err(explain)?;
+        apply(&mut engine, &log, u64::MAX).await.map_err(explain)?;
 
-        let current = versions.iter().filter(|it| host.is_current(&it.key, it.revision));
+        let current = versions.iter().filter(|it| engine.is_current(&it.key, it.revision));
         let mut rows: Vec<Bytes> = current.map(|it| it.key.clone()).collect();
         rows.sort_unstable();
         rows.dedup();
-        host.remove_lost(&rows)?;
-        let founded = establish(runtime, disk, host, founder, &[], Basis::Salvage).await?;
+        engine.remove_lost(&rows)?;
+        let founded = establish(runtime, disk, engine, founder, &[], Basis::Salvage).await?;
         Ok((founded, Losses { rows, versions }))
     };
     salvaged.await.map_err(StartError::from_io)

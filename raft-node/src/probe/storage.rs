@@ -17,8 +17,8 @@ use openraft::{EntryPayload, LogId};
 use rpc_core::runtime::Runtime;
 
 use crate::disk::Disk;
-use crate::host::HostConfig;
 use crate::machine::{RowsRead, StateMachine};
+use crate::mvcc::EngineConfig;
 use crate::observe::status::{LogPosition, Vote};
 use crate::snapshot::meta_of;
 use crate::state::memory::MemoryLimits;
@@ -58,9 +58,16 @@ impl<S: StateMachine> StorageProbe<S> {
     /// # Errors
     /// As [`crate::Boot::open`].
     pub async fn open(runtime: Runtime, disk: Disk, machine: Arc<S>) -> Result<Self, StartError> {
-        let storage =
-            Storage::open(&runtime, &disk, machine, 1, HostConfig::default(), MemoryLimits::default(), None)
-                .await?;
+        let storage = Storage::open(
+            &runtime,
+            &disk,
+            machine,
+            1,
+            EngineConfig::default(),
+            MemoryLimits::default(),
+            None,
+        )
+        .await?;
         Ok(Self { storage, runtime, machine: PhantomData })
     }
 
@@ -70,17 +77,17 @@ impl<S: StateMachine> StorageProbe<S> {
     /// Fails if the disk fails.
     pub async fn sight(&mut self) -> io::Result<StorageSight> {
         let runtime = self.runtime.clone();
-        let Storage { identity, log, host } = &mut self.storage;
+        let Storage { identity, log, engine } = &mut self.storage;
         let look = async {
             let state = log.get_log_state().await?;
             let vote = log.bounds().vote.map(Vote::of);
-            let snapshot = host.snapshots.find(None).await?.and_then(|(head, _)| head.last_applied);
+            let snapshot = engine.snapshots.find(None).await?.and_then(|(head, _)| head.last_applied);
             Ok(StorageSight {
                 incarnation: identity.incarnation,
                 vote,
                 purged: state.last_purged_log_id.map(LogPosition::of),
                 last: state.last_log_id.map(LogPosition::of),
-                applied: host.applied().log_id.map(LogPosition::of),
+                applied: engine.applied().log_id.map(LogPosition::of),
                 snapshot: snapshot.map(LogPosition::of),
             })
         };
@@ -105,7 +112,7 @@ impl<S: StateMachine> StorageProbe<S> {
 
     /// Reads rows of the state.
     pub fn read<R>(&self, reader: impl FnOnce(&dyn RowsRead) -> R) -> R {
-        self.storage.host.read(|rows, _| reader(rows))
+        self.storage.engine.read(|rows, _| reader(rows))
     }
 
     /// Votes for node 1 in `term`. The vote is durable when this returns.
@@ -141,13 +148,13 @@ impl<S: StateMachine> StorageProbe<S> {
     /// # Errors
     /// Fails if the disk or the state machine fails.
     pub async fn apply(&mut self, last: u64) -> io::Result<()> {
-        let first = self.storage.host.applied().index().map_or(0, |applied| applied + 1);
+        let first = self.storage.engine.applied().index().map_or(0, |applied| applied + 1);
         let entries = self.storage.log.try_get_log_entries(first..=last).await?;
         if let Some(newest) = entries.last() {
             self.storage.log.save_committed(Some(newest.log_id)).await?;
         }
         let entries = stream::iter(entries.into_iter().map(|entry| Ok((entry, None))));
-        self.storage.host.apply(entries).await
+        self.storage.engine.apply(entries).await
     }
 
     /// Saves the state, so that the log up to it can be purged.
@@ -155,7 +162,7 @@ impl<S: StateMachine> StorageProbe<S> {
     /// # Errors
     /// Fails if the disk fails.
     pub async fn save(&mut self) -> io::Result<()> {
-        self.storage.host.get_snapshot_builder().await.build_snapshot().await.map(drop)
+        self.storage.engine.get_snapshot_builder().await.build_snapshot().await.map(drop)
     }
 
     /// Writes a snapshot file of the current state. It is durable when this returns.
@@ -164,8 +171,8 @@ impl<S: StateMachine> StorageProbe<S> {
     /// Fails if the disk fails.
     pub async fn snapshot(&mut self) -> io::Result<()> {
         let runtime = self.runtime.clone();
-        let host = &self.storage.host;
-        runtime.enter(async { host.snapshots.file(host.applied().index()).await.map(drop) }).await
+        let engine = &self.storage.engine;
+        runtime.enter(async { engine.snapshots.file(engine.applied().index()).await.map(drop) }).await
     }
 
     /// Replaces the state with a snapshot of itself, as if another node had sent it.
@@ -174,10 +181,10 @@ impl<S: StateMachine> StorageProbe<S> {
     /// Fails if the disk fails.
     pub async fn install(&mut self) -> io::Result<()> {
         let runtime = self.runtime.clone();
-        let host = &mut self.storage.host;
+        let engine = &mut self.storage.engine;
         let install = async {
-            let (head, file) = host.snapshots.file(host.applied().index()).await?;
-            host.install_snapshot(&meta_of(&head), file.into()).await
+            let (head, file) = engine.snapshots.file(engine.applied().index()).await?;
+            engine.install_snapshot(&meta_of(&head), file.into()).await
         };
         runtime.enter(install).await
     }

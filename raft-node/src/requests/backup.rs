@@ -2,8 +2,8 @@
 
 use rpc_core::runtime::Instant;
 
-use crate::host::Export;
 use crate::lifecycle::Lifecycle;
+use crate::mvcc::Export;
 use crate::outcome::ReadError;
 use crate::requests::proposals::Proposals;
 use crate::requests::reads;
@@ -27,7 +27,7 @@ pub(crate) async fn take(
     deadline: Instant,
 ) -> Result<Backup, ReadError> {
     reads::catch_up(lifecycle, proposals, deadline).await?;
-    let file = lifecycle.host.snapshots.file_for_client();
+    let file = lifecycle.engine.snapshots.file_for_client();
     match lifecycle.runtime.timeout_at(deadline, file).await {
         Ok(Ok((head, file))) => {
             let index = head.last_applied.map_or(0, |last| last.index);
@@ -45,5 +45,5 @@ pub(crate) async fn export(
     deadline: Instant,
 ) -> Result<Export, ReadError> {
     reads::catch_up(lifecycle, proposals, deadline).await?;
-    lifecycle.host.snapshots.export().await.map_err(ReadError::Disk)
+    lifecycle.engine.snapshots.export().await.map_err(ReadError::Disk)
 }

@@ -7,11 +7,11 @@ use rpc_core::runtime::Instant;
 
 use crate::disk::Disk;
 use crate::lifecycle::Lifecycle;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 
 /// Gives back the space of removed rows that is free without copying values, and returns when that is done.
 pub(crate) async fn save_removals(lifecycle: &Lifecycle) -> io::Result<()> {
-    save_state(&lifecycle.host)?;
+    save_state(&lifecycle.engine)?;
     lifecycle.disk.store.save_removals();
     lifecycle.log.sync().await?;
     wait_for_store(lifecycle).await
@@ -19,7 +19,7 @@ pub(crate) async fn save_removals(lifecycle: &Lifecycle) -> io::Result<()> {
 
 /// Begins to give back all space of removed rows. The store goes on with it in the background.
 pub(crate) async fn begin(lifecycle: &Lifecycle) -> io::Result<()> {
-    save_state(&lifecycle.host)?;
+    save_state(&lifecycle.engine)?;
     lifecycle.disk.store.reclaim();
     lifecycle.log.sync().await
 }
@@ -32,9 +32,9 @@ pub(crate) async fn run(lifecycle: &Lifecycle) -> io::Result<()> {
 }
 
 /// Returns whether so much was removed that a full disk should get its space back at once.
-pub(crate) fn is_due(disk: &Disk, host: &AnyHost) -> bool {
+pub(crate) fn is_due(disk: &Disk, engine: &AnyEngine) -> bool {
     let Ok(space) = disk.store.value_space() else { return false };
-    !space.is_reclaiming && host.removed_size().min(space.used) >= DUE_SIZE
+    !space.is_reclaiming && engine.removed_size().min(space.used) >= DUE_SIZE
 }
 
 /// Waits while the disk is nearly full and this node is about to get space back. Returns false if that lasts
@@ -42,7 +42,7 @@ pub(crate) fn is_due(disk: &Disk, host: &AnyHost) -> bool {
 pub(crate) async fn wait_for_space(lifecycle: &Lifecycle, deadline: Instant) -> bool {
     let is_reclaiming = || lifecycle.disk.store.value_space().is_ok_and(|space| space.is_reclaiming);
     while lifecycle.space.shortage().is_some()
-        && (is_reclaiming() || is_due(&lifecycle.disk, &lifecycle.host))
+        && (is_reclaiming() || is_due(&lifecycle.disk, &lifecycle.engine))
         && lifecycle.space.is_critical()
     {
         if lifecycle.runtime.now() >= deadline || !lifecycle.pause(CHECK_PAUSE).await {
@@ -53,10 +53,10 @@ pub(crate) async fn wait_for_space(lifecycle: &Lifecycle, deadline: Instant) -> 
 }
 
 /// Passes all removals to the store.
-fn save_state(host: &AnyHost) -> io::Result<()> {
+fn save_state(engine: &AnyEngine) -> io::Result<()> {
     // In this order, a removal in between is counted once too often instead of never.
-    host.reset_removed_size();
-    host.save()
+    engine.reset_removed_size();
+    engine.save()
 }
 
 async fn wait_for_store(lifecycle: &Lifecycle) -> io::Result<()> {
@@ -67,15 +67,15 @@ async fn wait_for_store(lifecycle: &Lifecycle) -> io::Result<()> {
 /// Waits until the history is within its limits, which takes a moment after a large delete. Only a leader can
 /// shorten it, so the wait also ends when nothing is applied.
 async fn wait_for_history(lifecycle: &Lifecycle) {
-    let mut applied = lifecycle.host.applied().log_id;
+    let mut applied = lifecycle.engine.applied().log_id;
     let mut deadline = lifecycle.runtime.now() + SILENCE_MAX;
     let end = lifecycle.runtime.now() + HISTORY_TIME_MAX;
-    while lifecycle.host.has_excess_history()
+    while lifecycle.engine.has_excess_history()
         && lifecycle.runtime.now() < deadline
         && lifecycle.pause(CHECK_PAUSE).await
     {
-        if applied < lifecycle.host.applied().log_id {
-            applied = lifecycle.host.applied().log_id;
+        if applied < lifecycle.engine.applied().log_id {
+            applied = lifecycle.engine.applied().log_id;
             deadline = end.min(lifecycle.runtime.now() + SILENCE_MAX);
         }
     }

@@ -49,7 +49,7 @@ pub(crate) async fn learners_here(lifecycle: &Arc<Lifecycle>, running: &Running)
             let voter = membership.voter_ids().any(|voter| voter == *id);
             let transfer = running.network.transfers.of(*id, matched);
             let snapshot = transfer.map(|transfer| SnapshotProgress {
-                written: transfer.size.unwrap_or_else(|| lifecycle.host.snapshots.written()),
+                written: transfer.size.unwrap_or_else(|| lifecycle.engine.snapshots.written()),
                 size: transfer.size,
                 received: transfer.received,
                 installed: 0,

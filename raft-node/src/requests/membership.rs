@@ -472,7 +472,7 @@ impl Work {
         // This entry is applied after all earlier ones, so the level is that of the cluster.
         let index = self.commit_blank().await?;
         let Newcomer { name, is_named, number } = newcomer;
-        let level = self.lifecycle.host.level();
+        let level = self.lifecycle.engine.level();
         let target = Target { name, address };
         if !self.running.network.level_of(&target, deadline).await.is_some_and(|it| it.reads(level)) {
             let step = format!(

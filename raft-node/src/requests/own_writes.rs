@@ -52,7 +52,7 @@ impl OwnWrites {
 
     /// Returns the revision that a stale read will have at least.
     pub(crate) fn revision(&self, lifecycle: &Lifecycle) -> u64 {
-        let applied = lifecycle.host.applied();
+        let applied = lifecycle.engine.applied();
         let ahead = self.newest.lock().applied_at.filter(|at| applied.index() < Some(at.index));
         ahead.map_or(applied.revision, |at| at.revision)
     }
@@ -63,7 +63,7 @@ impl OwnWrites {
             return false;
         }
         let uptime = lifecycle.runtime.now() - lifecycle.start.at;
-        let age = lifecycle.age(lifecycle.host.applied().index());
+        let age = lifecycle.age(lifecycle.engine.applied().index());
         let has_earlier = lifecycle.start.began_empty || matches!(age, Age::AtMost(age) if age < uptime);
         self.has_earlier.fetch_or(has_earlier, Ordering::Relaxed);
         !has_earlier
@@ -71,7 +71,7 @@ impl OwnWrites {
 
     pub(super) fn missing(&self, lifecycle: &Lifecycle) -> Missing {
         let Newest { applied_at, unplaced_at } = *self.newest.lock();
-        let applied = lifecycle.host.applied().index();
+        let applied = lifecycle.engine.applied().index();
 
         if let Some(answered) = unplaced_at {
             // Read before the age, so that the time between the two steps counts against the state.

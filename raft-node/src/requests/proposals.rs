@@ -36,7 +36,7 @@ use crate::observe::spans::{Spans, TraceStep};
 use crate::outcome::NodeRefusal;
 use crate::plant;
 use crate::requests::propose_error::{ProposeError, word_of};
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::client_command::ClientCommand;
 use crate::state::entry::{EntryContent, Order};
 use crate::storage::log::LogStore;
@@ -56,7 +56,7 @@ pub(crate) struct Proposals {
     timers: Timers,
     /// Maximum size of a command in bytes.
     body_size_max: usize,
-    host: Arc<AnyHost>,
+    engine: Arc<AnyEngine>,
     log: LogStore,
     space: Arc<DiskSpace>,
     spans: Arc<Spans>,
@@ -73,7 +73,7 @@ pub(crate) struct Proposals {
 
 impl Proposals {
     pub(crate) fn new(lifecycle: Arc<Lifecycle>) -> Self {
-        let host = Arc::new(lifecycle.host.clone());
+        let engine = Arc::new(lifecycle.engine.clone());
         Self {
             runtime: lifecycle.runtime.clone(),
             timers: lifecycle.config.timers.clone(),
@@ -83,11 +83,11 @@ impl Proposals {
             spans: Arc::clone(&lifecycle.spans),
             capacity: Capacity::new(lifecycle.runtime.clone(), lifecycle.config.limits.clone()),
             repeats: Repeats::default(),
-            entries: entries::batcher(&lifecycle.runtime, lifecycle.weak_running(), Arc::downgrade(&host)),
+            entries: entries::batcher(&lifecycle.runtime, lifecycle.weak_running(), Arc::downgrade(&engine)),
             forwards: forwards::batcher(&lifecycle.runtime, lifecycle.weak_running()),
             reads: read_index::batcher(&lifecycle),
             own_writes: OwnWrites::default(),
-            host,
+            engine,
             lifecycle,
             closed: AtomicBool::new(false),
             places: Semaphore::new(FORWARDS_MAX),
@@ -252,7 +252,7 @@ impl Proposals {
             && running.leads()
             && let Some(space) = self.space.shortage_for(body.len())
         {
-            if !self.host.machine.frees_space(body) {
+            if !self.engine.machine.frees_space(body) {
                 return Err(NodeRefusal::DiskFull { free: space.free, reserve: space.reserve() }.into());
             }
             if !self.space.admits_delete(self.runtime.now()) {

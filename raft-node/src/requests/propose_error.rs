@@ -1,7 +1,7 @@
 //! Commands without a reply. Only the answer that the leader gives to another node is a message.
 
 use crate::command::{Record, Reply, Verdict};
-use crate::host::Applied;
+use crate::mvcc::Applied;
 use crate::network::messages::{AppliedAt, AskAnswer};
 use crate::outcome::{NodeRefusal, WriteOutcome};
 

@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::lifecycle::Running;
 use crate::plant;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::storage::log::LogStore;
 use crate::types::LogId;
 
@@ -22,9 +22,9 @@ pub(super) enum Shortcut {
 }
 
 /// Returns whether this node may take the shortcut now.
-pub(super) fn is_allowed(host: &AnyHost, log: &LogStore, running: &Running, shortcut: Shortcut) -> bool {
+pub(super) fn is_allowed(engine: &AnyEngine, log: &LogStore, running: &Running, shortcut: Shortcut) -> bool {
     // Most reads end here, before any further lock.
-    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(host, running) {
+    if matches!(shortcut, Shortcut::OnlyMember) && !is_only_member(engine, running) {
         return false;
     }
 
@@ -48,7 +48,7 @@ pub(super) fn is_allowed(host: &AnyHost, log: &LogStore, running: &Running, shor
     let is_own = |entry: LogId| entry.leader_id == vote.leader_id;
     match shortcut {
         Shortcut::OnlyMember => {
-            let applied = host.applied().log_id;
+            let applied = engine.applied().log_id;
             // A member that was just removed may have applied more.
             applied.is_some_and(is_own) && applied >= bounds.committed
         }
@@ -59,6 +59,6 @@ pub(super) fn is_allowed(host: &AnyHost, log: &LogStore, running: &Running, shor
 }
 
 /// Returns whether the applied membership consists of this node.
-pub(super) fn is_only_member(host: &AnyHost, running: &Running) -> bool {
-    host.only_member().is_some_and(|id| id == running.name.id || plant::REMOVED_LEADER_READS.is_planted())
+pub(super) fn is_only_member(engine: &AnyEngine, running: &Running) -> bool {
+    engine.only_member().is_some_and(|id| id == running.name.id || plant::REMOVED_LEADER_READS.is_planted())
 }

@@ -43,7 +43,7 @@ use crate::network::{Target, deposed, method};
 use crate::observe::spans::TraceStep;
 use crate::outcome::NodeRefusal;
 use crate::plant;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::storage::log::LogStore;
 use crate::types::{StoredMembership, TypeConfig};
 
@@ -129,11 +129,11 @@ pub(crate) async fn answer(
     witness: Option<Witness>,
     deadline: Instant,
 ) -> ReadIndex {
-    if read_alone::is_only_member(&lifecycle.host, running) {
+    if read_alone::is_only_member(&lifecycle.engine, running) {
         // This node still reads without an index, so the new member must not get ahead of it.
         return ASK_AGAIN;
     }
-    running.network.reads_at(member, lifecycle.host.applied().index());
+    running.network.reads_at(member, lifecycle.engine.applied().index());
     let answer = confirm(lifecycle, running, witness.map(|it| (member, it.vote)), deadline).await;
     if let ReadIndex::At(index) = answer
         && witness.and_then(|it| it.committed) < Some(index)
@@ -160,7 +160,7 @@ async fn confirm(
         let applied = running.metrics.borrow_watched().last_applied;
         return ReadIndex::At(applied.map_or(0, |id| id.index));
     }
-    if let Some(linearizer) = read_by_lease(&lifecycle.host, &lifecycle.log, running).await {
+    if let Some(linearizer) = read_by_lease(&lifecycle.engine, &lifecycle.log, running).await {
         return ReadIndex::At(linearizer.read_log_id().index());
     }
     if !plant::READ_BY_LEASE.is_planted()
@@ -258,7 +258,11 @@ async fn confirm_by_heartbeats(running: &Running) -> ReadIndex {
 }
 
 /// Returns the index that a read must wait for, if lease reads are enabled and this node holds its lease.
-async fn read_by_lease(host: &AnyHost, log: &LogStore, running: &Running) -> Option<Linearizer<TypeConfig>> {
+async fn read_by_lease(
+    engine: &AnyEngine,
+    log: &LogStore,
+    running: &Running,
+) -> Option<Linearizer<TypeConfig>> {
     if !running.network.has_lease_reads() {
         return None;
     }
@@ -268,7 +272,7 @@ async fn read_by_lease(host: &AnyHost, log: &LogStore, running: &Running) -> Opt
     let linearizer = running.call(running.raft.get_read_linearizer(ReadPolicy::LeaseRead)).await.ok()?;
     // The order matters: if no other node can be the leader now, none had committed anything when openraft
     // answered.
-    read_alone::is_allowed(host, log, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
+    read_alone::is_allowed(engine, log, running, Shortcut::Lease(*linearizer.read_log_id().log_id()))
         .then_some(linearizer)
 }
 

@@ -16,8 +16,8 @@ use super::own_writes::Missing;
 use super::proposals::Proposals;
 use super::read_alone::{self, Shortcut};
 use super::read_index::{self, Reader};
-use crate::host::WaitError;
 use crate::lifecycle::{Lifecycle, Running, SILENCE_MAX};
+use crate::mvcc::WaitError;
 use crate::network::messages::ReadIndex;
 use crate::outcome::{NodeRefusal, ReadError};
 use crate::plant;
@@ -49,7 +49,12 @@ pub(crate) async fn catch_up(
                 ReadIndex::Refused(NodeRefusal::NotLeader { leader: None })
             }
             Some(running)
-                if read_alone::is_allowed(&lifecycle.host, &lifecycle.log, running, Shortcut::OnlyMember) =>
+                if read_alone::is_allowed(
+                    &lifecycle.engine,
+                    &lifecycle.log,
+                    running,
+                    Shortcut::OnlyMember,
+                ) =>
             {
                 return Ok(());
             }
@@ -67,7 +72,7 @@ pub(crate) async fn catch_up(
         }
     };
     check_disk(lifecycle).await?;
-    if lifecycle.host.applied().index() >= Some(index) || plant::READ_BEFORE_APPLIED.is_planted() {
+    if lifecycle.engine.applied().index() >= Some(index) || plant::READ_BEFORE_APPLIED.is_planted() {
         return Ok(());
     }
     Box::pin(await_applied(lifecycle, index, deadline)).await
@@ -160,7 +165,7 @@ async fn await_applied(lifecycle: &Lifecycle, index: u64, deadline: Instant) -> 
     let follower = || lifecycle.running().filter(|running| !running.leads());
     let silent_at =
         || follower().map(|_| lifecycle.freshness.led_at().unwrap_or(lifecycle.start.at) + SILENCE_MAX);
-    let mut applied = pin!(lifecycle.host.wait_applied(index));
+    let mut applied = pin!(lifecycle.engine.wait_applied(index));
     loop {
         match runtime.timeout_at(silent_at().unwrap_or(deadline).min(deadline), applied.as_mut()).await {
             Ok(Ok(())) => return Ok(()),

@@ -54,7 +54,7 @@ pub(crate) async fn edit<T>(
 ) -> Result<T, RosterError> {
     let unfinished = |why: &dyn ToString| ChangeError::Unfinished { step: why.to_string() };
     loop {
-        let (seen, membership, registry) = lifecycle.host.members();
+        let (seen, membership, registry) = lifecycle.engine.members();
         let mut draft = Draft { members: registry.members.clone(), membership };
         let result = change(&mut draft)?;
         if draft.members == registry.members {

@@ -17,12 +17,12 @@ use crate::requests::leader::{ROUTE_BACKOFF, Route, answer_by, await_leader};
 use crate::requests::membership::{self, Work, unless_deposed};
 use crate::requests::proposals::Proposals;
 use crate::requests::registration::{Draft, edit};
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::registry::{self, Registration, address_in};
 
 /// Returns the members as far as this node has applied the log.
 pub(crate) fn roster(lifecycle: &Lifecycle) -> Roster {
-    let (_, mut membership, registry) = lifecycle.host.members();
+    let (_, mut membership, registry) = lifecycle.engine.members();
     let mut members = registry.members;
     if let Some(running) = lifecycle.running() {
         if membership.nodes().next().is_none() {
@@ -212,7 +212,7 @@ fn member(lifecycle: &Lifecycle, id: u64) -> Result<RosterMember, ChangeError> {
 pub(crate) fn own_profile(lifecycle: &Lifecycle, running: &Running) -> Option<Profile> {
     let mut profile = lifecycle.options.profile.get()?.clone();
     if lifecycle.settings.is_address_guessed && !plant::DEFAULT_PUBLISHED.is_planted() {
-        let (_, _, registry) = lifecycle.host.members();
+        let (_, _, registry) = lifecycle.engine.members();
         if let Some(stored) = registry.of_node(running.name.id).and_then(|own| own.published.as_ref()) {
             profile.peer_urls.clone_from(&stored.peer_urls);
         }
@@ -223,11 +223,11 @@ pub(crate) fn own_profile(lifecycle: &Lifecycle, running: &Running) -> Option<Pr
 /// Returns whether the applied state has this node's profile.
 pub(crate) fn is_published(
     config: &NodeConfig,
-    host: &AnyHost,
+    engine: &AnyEngine,
     running: &Running,
     profile: &Profile,
 ) -> bool {
-    let (_, _, registry) = host.members();
+    let (_, _, registry) = engine.members();
     registry
         .of_node(running.name.id)
         .is_some_and(|own| own.number == Some(config.id) && own.published == Some(profile.clone().into()))

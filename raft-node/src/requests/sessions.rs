@@ -18,29 +18,29 @@ use crate::machine::StateMachine;
 use crate::outcome::ReadError;
 use crate::requests::proposals::Proposals;
 use crate::requests::reads;
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::state::client_command::ClientCommand;
 use crate::state::session::{SessionUse, lifetime};
 
 /// Returns the number of sessions at which the table is full, by the machine's limit or this node's memory.
-pub(crate) fn capacity(host: &AnyHost) -> usize {
-    host.machine.sessions_max().min(host.sessions().sessions + host.room_for_sessions())
+pub(crate) fn capacity(engine: &AnyEngine) -> usize {
+    engine.machine.sessions_max().min(engine.sessions().sessions + engine.room_for_sessions())
 }
 
 /// Returns whether this node has the memory for the session of `nonce`. A renewal needs none.
-pub(crate) fn has_memory_for(host: &AnyHost, nonce: u128) -> bool {
-    host.room_for_sessions() > 0 || host.look_at_sessions(|table| table.find_opener([nonce]).is_some())
+pub(crate) fn has_memory_for(engine: &AnyEngine, nonce: u128) -> bool {
+    engine.room_for_sessions() > 0 || engine.look_at_sessions(|table| table.find_opener([nonce]).is_some())
 }
 
 /// Returns the nonce with which to open a session for a client's `nonce`, and the lifetime of that session.
-pub(crate) fn place(host: &AnyHost, nonce: u128) -> (u128, Duration) {
-    let Some(minutes) = lifetime::shortened(host.sessions().sessions, capacity(host)) else {
-        return (nonce, longest(host));
+pub(crate) fn place(engine: &AnyEngine, nonce: u128) -> (u128, Duration) {
+    let Some(minutes) = lifetime::shortened(engine.sessions().sessions, capacity(engine)) else {
+        return (nonce, longest(engine));
     };
     // A client that repeats the request must get the session that it already has.
-    let opener = host.look_at_sessions(|table| table.find_opener(lifetime::forms(nonce)));
+    let opener = engine.look_at_sessions(|table| table.find_opener(lifetime::forms(nonce)));
     let nonce = opener.unwrap_or_else(|| lifetime::marked(nonce, minutes));
-    (nonce, lifetime_of(nonce, longest(host)))
+    (nonce, lifetime_of(nonce, longest(engine)))
 }
 
 /// Closes sessions whose shortened lifetime has ended, while this node is the leader and the table is more
@@ -48,9 +48,9 @@ pub(crate) fn place(host: &AnyHost, nonce: u128) -> (u128, Duration) {
 pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals: Arc<Proposals>) {
     let mut times = LogTimes::default();
     while lifecycle.pause(LOOK_INTERVAL).await {
-        let (host, now) = (&lifecycle.host, lifecycle.runtime.now());
-        times.note(now, host.applied().time_ms);
-        if !running.leads() || lifetime::shortened(host.sessions().sessions, capacity(host)).is_none() {
+        let (engine, now) = (&lifecycle.engine, lifecycle.runtime.now());
+        times.note(now, engine.applied().time_ms);
+        if !running.leads() || lifetime::shortened(engine.sessions().sessions, capacity(engine)).is_none() {
             continue;
         }
         let is_over = |session: &SessionUse| {
@@ -58,7 +58,7 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
             let since = minutes.and_then(|minutes| times.at(now - of_minutes(minutes)));
             since.is_some_and(|since_ms| session.last_use_ms < since_ms)
         };
-        let over = host.look_at_sessions(|table| ids(table.by_id().filter(is_over).take(ENDS_PER_LOOK)));
+        let over = engine.look_at_sessions(|table| ids(table.by_id().filter(is_over).take(ENDS_PER_LOOK)));
         let ended = end(&lifecycle.runtime, &proposals, &over, now + LOOK_INTERVAL).await.ended;
         if ended > 0 {
             tracing::info!(ended, "ended sessions whose lifetime was over: the session table is filling up");
@@ -69,15 +69,16 @@ pub(crate) async fn keep(lifecycle: Arc<Lifecycle>, running: Running, proposals:
 /// Returns the size of the table and up to `count` sessions, starting with the one unused for the longest
 /// time.
 pub(crate) fn list(lifecycle: &Lifecycle, count: usize) -> SessionTable {
-    let (host, time_ms, longest) = (&lifecycle.host, lifecycle.estimate_clock_ms(), longest(&lifecycle.host));
+    let (engine, time_ms, longest) =
+        (&lifecycle.engine, lifecycle.estimate_clock_ms(), longest(&lifecycle.engine));
     let listed = |session: SessionUse| ListedSession {
         session: session.session,
         unused_ms: time_ms.saturating_sub(session.last_use_ms),
         lifetime_ms: lifetime_of(session.nonce, longest).as_millis() as u64,
         outcomes: session.records as u64,
     };
-    let longest_unused = host.look_at_sessions(|table| table.by_use().take(count).map(listed).collect());
-    let (sessions, sessions_max) = (host.sessions().sessions, capacity(host));
+    let longest_unused = engine.look_at_sessions(|table| table.by_use().take(count).map(listed).collect());
+    let (sessions, sessions_max) = (engine.sessions().sessions, capacity(engine));
     let lifetime = lifetime::shortened(sessions, sessions_max).map_or(longest, of_minutes).min(longest);
     SessionTable {
         sessions: sessions as u64,
@@ -95,7 +96,7 @@ pub(crate) async fn end_one(
     deadline: Instant,
 ) -> Result<SessionsEnded, ReadError> {
     reads::catch_up(lifecycle, proposals, deadline).await?;
-    let known = lifecycle.host.look_at_sessions(|table| ids(table.find(session).into_iter()));
+    let known = lifecycle.engine.look_at_sessions(|table| ids(table.find(session).into_iter()));
     Ok(end(&lifecycle.runtime, proposals, &known, deadline).await)
 }
 
@@ -114,7 +115,7 @@ pub(crate) async fn end_unused(
         return Ok(SessionsEnded::default());
     };
     let is_unused = |session: &SessionUse| session.last_use_ms <= since_ms;
-    let unused = lifecycle.host.look_at_sessions(|table| ids(table.by_use().take_while(is_unused)));
+    let unused = lifecycle.engine.look_at_sessions(|table| ids(table.by_use().take_while(is_unused)));
     Ok(end(&lifecycle.runtime, proposals, &unused, deadline).await)
 }
 
@@ -140,8 +141,8 @@ fn lifetime_of(nonce: u128, longest: Duration) -> Duration {
     lifetime::minutes(nonce).map_or(longest, of_minutes).min(longest)
 }
 
-fn longest(host: &AnyHost) -> Duration {
-    Duration::from_millis(host.sessions().lifetime_ms)
+fn longest(engine: &AnyEngine) -> Duration {
+    Duration::from_millis(engine.sessions().lifetime_ms)
 }
 
 fn of_minutes(minutes: u16) -> Duration {

@@ -8,7 +8,7 @@ use tokio::sync::Mutex;
 use crate::network::messages::{Denied, SnapshotPart};
 use crate::network::part_window::PARTS_MAX;
 use crate::snapshot::{SnapshotFile, SnapshotOffer, SnapshotReceiver};
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::types::SnapshotMeta;
 
 /// Snapshot that is being received.
@@ -26,7 +26,7 @@ struct Current {
 
 impl Incoming {
     /// Starts or continues to receive a snapshot. Returns the number of bytes already received.
-    pub(super) async fn begin(&self, host: &AnyHost, offer: SnapshotOffer) -> Result<u64, Denied> {
+    pub(super) async fn begin(&self, engine: &AnyEngine, offer: SnapshotOffer) -> Result<u64, Denied> {
         let mut current = self.current.lock().await;
         if let Some(current) =
             current.as_ref().filter(|current| current.name == offer.name && current.receiver.has_file())
@@ -36,7 +36,7 @@ impl Incoming {
         // The received part of another snapshot stays on the disk until it is no longer useful.
         *current = None;
         let name = offer.name.clone();
-        let receiver = host.receive_snapshot(offer).map_err(|error| Denied::Disk(error.to_string()))?;
+        let receiver = engine.receive_snapshot(offer).map_err(|error| Denied::Disk(error.to_string()))?;
         let received = receiver.received();
         *current = Some(Current { name, receiver, early: BTreeMap::new() });
         Ok(received)

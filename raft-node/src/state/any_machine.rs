@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::host::Host;
 use super::machine::{ApplyContext, HistoryLimits, Moment, Rows, StateMachine, VersionedRows, VersionsRead};
+use super::mvcc::Engine;
 
 /// Host of a running node.
-pub(crate) type AnyHost = Host<AnyMachine>;
+pub(crate) type AnyEngine = Engine<AnyMachine>;
 
 /// Any state machine. `dyn StateMachine` itself cannot be the type argument of openraft: the compiler then
 /// fails to prove that its futures are `Send`.

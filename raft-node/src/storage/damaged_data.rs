@@ -7,7 +7,7 @@ use super::identity::Identity;
 use super::log::record;
 use crate::command::Command;
 use crate::disk::{Disk, Files};
-use crate::host::StoredRows;
+use crate::mvcc::StoredRows;
 use crate::state::entry::{Action, EntryContent, Order};
 use crate::types::{Proposal, StoredMembership};
 

@@ -11,8 +11,8 @@ use rpc_core::sim::World;
 
 use crate::disk::sim::{SimDisk, SimDiskOptions};
 use crate::disk::{Disk, real};
-use crate::host::{Host, HostConfig};
 use crate::machine::{ApplyContext, Rows, StateMachine};
+use crate::mvcc::{Engine, EngineConfig};
 use crate::storage::log::LogStore;
 use crate::types::TypeConfig;
 
@@ -30,16 +30,16 @@ struct Builder<F> {
     disk: F,
 }
 
-impl<F, G> StoreBuilder<TypeConfig, LogStore, Host<Nothing>, G> for Builder<F>
+impl<F, G> StoreBuilder<TypeConfig, LogStore, Engine<Nothing>, G> for Builder<F>
 where
     F: Fn(&Runtime) -> (Disk, G) + Send + Sync + 'static,
     G: Send + Sync + 'static,
 {
-    async fn build(&self) -> Result<(G, LogStore, Host<Nothing>), StorageError<TypeConfig>> {
+    async fn build(&self) -> Result<(G, LogStore, Engine<Nothing>), StorageError<TypeConfig>> {
         let (disk, guard) = (self.disk)(&self.runtime);
         let log = LogStore::open(disk.clone(), &self.runtime).expect("an empty disk opens");
-        let host = Host::open(disk, Arc::new(Nothing), self.runtime.clone(), HostConfig::default());
-        Ok((guard, log, host.expect("an empty disk opens")))
+        let engine = Engine::open(disk, Arc::new(Nothing), self.runtime.clone(), EngineConfig::default());
+        Ok((guard, log, engine.expect("an empty disk opens")))
     }
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::log::stored::StoredLog;
-use crate::host::StoredRows;
+use crate::mvcc::StoredRows;
 use crate::state::damage::Suspect;
 
 /// Reads all log entries and rows, and returns the damaged ones. Ends early once it has `count_max`.

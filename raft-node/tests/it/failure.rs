@@ -115,9 +115,9 @@ fn a_follower_without_any_space_stops_and_the_others_go_on() {
 /// set, all nodes check for damaged rows at their start.
 fn with_a_damaged_row(verifies: bool) -> (Cluster, u64) {
     let configure: fn(&mut NodeConfig) = if verifies {
-        |config| (config.host.unsaved_size_max, config.host.verify) = (0, true)
+        |config| (config.engine.unsaved_size_max, config.engine.verify) = (0, true)
     } else {
-        |config| config.host.unsaved_size_max = 0
+        |config| config.engine.unsaved_size_max = 0
     };
     let (mut cluster, leader) = Cluster::started(99, 3, configure);
     let mut session = cluster.open(leader, 7);

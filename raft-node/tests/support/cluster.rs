@@ -196,7 +196,7 @@ impl Cluster {
         }
         let members = self.numbers().into_iter().map(|it| (it, self.listed(it))).collect();
         let mut config = NodeConfig::new(number, members);
-        config.host.unsaved_size_max = UNSAVED_SIZE_MAX;
+        config.engine.unsaved_size_max = UNSAVED_SIZE_MAX;
         (self.configure)(&mut config);
         let is_wrong = self.miscounting.contains(&number);
         let machine = Machine { is_wrong, sessions_max: self.sessions_max, level_max: self.level_max };

@@ -6,8 +6,8 @@
 use std::cmp::Reverse;
 
 use kv_client::api::MemberChange;
-use kv_server_cluster::folder::names::{MARK_RECORD, MEMBER, UNFINISHED};
-use kv_server_cluster::folder::{Refusal, Volume, names};
+use kv_server_cluster::data_dir::names::{MARK_RECORD, MEMBER, UNFINISHED};
+use kv_server_cluster::data_dir::{Refusal, Volume, names};
 use kv_server_cluster::startup::Advice;
 use raft_node::startup::Obstacle;
 

@@ -5,8 +5,8 @@ mod commands;
 use std::time::Duration;
 
 use kv_client::api::RosterChange;
-use kv_server_cluster::folder::Volume;
-use kv_server_cluster::folder::names::{MEMBER, UNFINISHED};
+use kv_server_cluster::data_dir::Volume;
+use kv_server_cluster::data_dir::names::{MEMBER, UNFINISHED};
 use raft_node::offline::{self, Glance};
 use rpc_core::sim::World;
 

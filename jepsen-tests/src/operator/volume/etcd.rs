@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use kv_server::offline::{self, Imported};
 use kv_server::server::StartError;
-use kv_server_cluster::folder::{EtcdMember, EtcdMembers, Import, Record};
+use kv_server_cluster::data_dir::{EtcdMember, EtcdMembers, Import, Record};
 use raft_node::disk::Disk;
 use raft_node::offline::{describe_predecessor, describe_restore};
 use raft_node::startup::{Predecessor, Source};

@@ -10,14 +10,14 @@ use std::{fs, io};
 use bytes::Bytes;
 use kv_client::Outcome;
 use kv_client::api::{KvClusterClient, SnapshotPart};
-use kv_server_cluster::folder::names::AWAITS_RESTORE;
+use kv_server_cluster::data_dir::names::AWAITS_RESTORE;
 use serde_json::Value;
 use tokio::process::Command;
 
 use super::super::disk::Image;
 use super::super::rig::{RigError, broken};
 use super::bench::{Bench, Cut, Effort, PATIENCE};
-use super::{FolderState, OperatorCommand, Scene, Trouble};
+use super::{DataDirState, OperatorCommand, Scene, Trouble};
 
 /// Files on the disk: a member of the lost cluster, a snapshot of it, and the new member.
 const LOST: &str = "lost";
@@ -99,7 +99,7 @@ impl Scene for Founding {
         bench: &mut Bench,
         image: &mut Image,
         cut: &Cut,
-    ) -> Result<FolderState, Trouble> {
+    ) -> Result<DataDirState, Trouble> {
         if let Some(output) = cut.ended.as_ref().filter(|output| !output.status.success()) {
             return Err(Trouble::Broken(format!("{} failed: {}", self.operation, said(output))));
         }
@@ -107,18 +107,18 @@ impl Scene for Founding {
         let inspect = bench.command(["inspect".into(), bench.path(NEW).into_os_string()]);
         let output = bench.complete(image, inspect).await?;
         let found = if names.is_empty() {
-            FolderState::Untouched
+            DataDirState::Untouched
         } else if names == [AWAITS_RESTORE] {
             // The command writes this first. It keeps a node from starting empty.
-            FolderState::Unfinished
+            DataDirState::Unfinished
         } else if output.status.success() {
-            FolderState::Finished
+            DataDirState::Finished
         } else if said(&output).contains("type that command again") {
-            FolderState::Unfinished
+            DataDirState::Unfinished
         } else {
             return Err(Trouble::Broken(format!("the folder with {names:?} is neither: {}", said(&output))));
         };
-        if cut.ended.is_some() && found != FolderState::Finished {
+        if cut.ended.is_some() && found != DataDirState::Finished {
             return Err(Trouble::Broken(format!("{} had said that it was done: {found:?}", self.operation)));
         }
         Ok(found)
@@ -128,12 +128,12 @@ impl Scene for Founding {
         &mut self,
         bench: &mut Bench,
         image: &mut Image,
-        found: FolderState,
+        found: DataDirState,
     ) -> Result<(), Trouble> {
         let command = self.command(bench);
         let made = bench.complete(image, command).await?;
         let is_refused = said(&made).contains("nothing is overwritten");
-        if (found == FolderState::Finished) != is_refused || made.status.success() == is_refused {
+        if (found == DataDirState::Finished) != is_refused || made.status.success() == is_refused {
             return Err(Trouble::Broken(format!("{found:?}, and then: {}", said(&made))));
         }
         let node = bench.node(1, 1, &bench.path(NEW));

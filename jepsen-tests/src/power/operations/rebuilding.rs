@@ -3,12 +3,11 @@
 //! The damaged folder may hold data that the others lack. At every moment it must exist: at its place, set aside, or
 //! on its way there.
 
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
+use std::{fs, io};
 
 use kv_client::Outcome;
 use kv_client::api::Member;
@@ -18,7 +17,7 @@ use tokio::process::{Child, Command};
 use super::super::disk::Image;
 use super::super::rig::{RigError, broken};
 use super::bench::{Bench, Cut, Effort, PATIENCE, PAUSE};
-use super::{FolderState, Scene, Trouble};
+use super::{DataDirState, Scene, Trouble};
 
 /// Folder of the member, and prefix of those in it to which damaged data is moved.
 const DATA: &str = "data";
@@ -133,16 +132,16 @@ impl Scene for Rebuilding {
         bench: &mut Bench,
         image: &mut Image,
         cut: &Cut,
-    ) -> Result<FolderState, Trouble> {
+    ) -> Result<DataDirState, Trouble> {
         if let Some(output) = &cut.ended {
             let said = String::from_utf8_lossy(&output.stderr);
             return Err(Trouble::Broken(format!("it ended: {}", said.trim())));
         }
         let places = bench.with_files(image, |mount| holders(mount, &self.damaged))?;
         match &places[..] {
-            [place] if place == DATA => Ok(FolderState::Untouched),
-            [_] if third_voter(bench).await? != self.old => Ok(FolderState::Finished),
-            [_] => Ok(FolderState::Unfinished),
+            [place] if place == DATA => Ok(DataDirState::Untouched),
+            [_] if third_voter(bench).await? != self.old => Ok(DataDirState::Finished),
+            [_] => Ok(DataDirState::Unfinished),
             places => Err(Trouble::Broken(format!("the damaged folder is at {places:?}"))),
         }
     }
@@ -151,7 +150,7 @@ impl Scene for Rebuilding {
         &mut self,
         bench: &mut Bench,
         image: &mut Image,
-        found: FolderState,
+        found: DataDirState,
     ) -> Result<(), Trouble> {
         let command = self.command(bench);
         let rebuilt = bench.live(image, command, async |bench| self.serves(bench).await).await?;

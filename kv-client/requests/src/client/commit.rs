@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use super::store::{CommitOptions, CommitOutcome, Settled};
-use crate::api::{Terms, Transaction};
+use crate::api::{Transaction, TxnOptions};
 use crate::client::{Client, Write};
 use crate::outcome::WriteError;
 
@@ -50,13 +50,13 @@ impl<'a> Commit<'a> {
     }
 
     /// Adds conditions on whole ranges, or chooses the id of the new lease.
-    pub fn with_terms(mut self, terms: Terms) -> Self {
-        self.options.terms = Some(terms);
+    pub fn with_options(mut self, txn_options: TxnOptions) -> Self {
+        self.options.txn_options = Some(txn_options);
         self
     }
 
     /// Binds the new lease to the one key that is put with it: the lease ends soon after that key was removed or has
-    /// another lease. A transaction with [terms](Self::with_terms) is refused.
+    /// another lease. A transaction with [options](Self::with_options) is refused.
     pub fn with_bound_lease(mut self) -> Self {
         self.options.is_bound = true;
         self

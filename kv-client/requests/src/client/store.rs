@@ -12,7 +12,7 @@ use crate::api::{
     At, BOUND_LEASE, Change, ChangesRequest, CommitAnswer, CommitReply, CommitRequest, CommitWithRequest,
     Consistency, Hint, IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments, Item, KeyRange,
     KvClient, KvError, LeaseKeysReply, LeaseKeysRequest, LeasesReply, LeasesRequest, PAGE_KEYS_MAX,
-    Performed, ReadReply, ReadRequest, RenewRequest, Renewed, TXN_SIZE_MAX, Terms, Transaction,
+    Performed, ReadReply, ReadRequest, RenewRequest, Renewed, TXN_SIZE_MAX, Transaction, TxnOptions,
     VersionsReply, VersionsRequest, Wanted,
 };
 use crate::client::{Client, Write, WriteId};
@@ -107,7 +107,7 @@ impl Client {
 /// Options of a [`Commit`](crate::Commit).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CommitOptions {
-    pub(crate) terms: Option<Terms>,
+    pub(crate) txn_options: Option<TxnOptions>,
     /// The new lease belongs to its key.
     pub(crate) is_bound: bool,
     /// The results are those of one answer.
@@ -126,13 +126,13 @@ pub(crate) struct Settled {
 
 impl CommitOptions {
     fn check(&self, transaction: &Transaction) -> Result<(), KvError> {
-        self.increments.check(transaction, self.terms.as_ref())?;
+        self.increments.check(transaction, self.txn_options.as_ref())?;
         let transaction = self.increments.spelled_out(transaction);
-        match &self.terms {
+        match &self.txn_options {
             Some(_) if self.is_bound => Err(KvError::Denied {
                 reason: "a transaction with a bound lease cannot have terms".to_owned(),
             }),
-            Some(terms) => transaction.check_with(terms),
+            Some(txn_options) => transaction.check_with(txn_options),
             None => transaction.check(),
         }
     }
@@ -187,12 +187,12 @@ impl Write {
 
         let request = |names| commit_request(names, transaction);
         let leader: fn(&CommitAnswer) -> Option<&Hint> = |answer| answer.leader.as_ref();
-        let terms = || options.terms.clone();
+        let txn_options = || options.txn_options.clone();
         let is_bound = options.is_bound;
         let call = |node: &Remote, names| {
             let (node, request) = (node.clone(), request(names));
-            match terms() {
-                Some(terms) => KvClient::from(node).commit_with(CommitWithRequest { request, terms }),
+            match txn_options() {
+                Some(options) => KvClient::from(node).commit_with(CommitWithRequest { request, options }),
                 None if is_bound => KvClient::from(node).commit(request).extra(BOUND_LEASE, Bytes::new()),
                 None => KvClient::from(node).commit(request),
             }
@@ -207,12 +207,20 @@ impl Write {
     ) -> Result<IncrementAnswer, WriteError> {
         let call = |node: &KvClient, names| {
             let request = commit_request(names, transaction);
-            let terms = options.terms.clone();
+            let txn_options = options.txn_options.clone();
             let increments = &options.increments;
             let call = if increments.are_plain() {
-                node.increment(IncrementRequest { request, terms, increments: increments.pairs() })
+                node.increment(IncrementRequest {
+                    request,
+                    options: txn_options,
+                    increments: increments.pairs(),
+                })
             } else {
-                node.increment_with(IncrementWithRequest { request, terms, increments: increments.0.clone() })
+                node.increment_with(IncrementWithRequest {
+                    request,
+                    options: txn_options,
+                    increments: increments.0.clone(),
+                })
             };
             if options.is_bound { call.extra(BOUND_LEASE, Bytes::new()) } else { call }
         };

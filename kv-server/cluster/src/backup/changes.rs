@@ -10,8 +10,8 @@ use kv_server_machine::KvMachine;
 use kv_server_machine::record::Record;
 use kv_server_machine::record::export::key_record;
 use raft_node::Node;
-use raft_node::host::{Note, Pin, PinError};
 use raft_node::machine::VersionsRead;
+use raft_node::mvcc::{Note, Pin, PinError};
 use raft_node::offline::REVISION_STEP;
 use serde::{Deserialize, Serialize};
 
@@ -106,11 +106,11 @@ pub(super) struct Changes<'a> {
     last_revision: u64,
 }
 
-/// Place among the changes of keys. A revision may have millions.
+/// Position among the changes of keys. A revision may have millions.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct ChangeCursor {
     pub(crate) revision: u64,
-    /// Number of its changes before this place.
+    /// Number of its changes before this position.
     pub(crate) skipped: usize,
 }
 

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use kv_client_protocol::api::{
     KeyRange, KvError, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
-use kv_server_machine::follow::Relations;
 use kv_server_machine::keys::PLAIN_SIZE_FULL;
-use kv_server_machine::{KvMachine, compaction, follow, keys};
+use kv_server_machine::standby::Relations;
+use kv_server_machine::{KvMachine, compaction, keys, standby};
 use kv_server_node::service::Running;
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
@@ -97,7 +97,7 @@ fn page(
     from: &Bytes,
     revision: u64,
 ) -> io::Result<Option<PastPage>> {
-    if compaction::next_readable(rows, revision)? != revision || !follow::is_whole(rows) {
+    if compaction::next_readable(rows, revision)? != revision || !standby::is_whole(rows) {
         return Ok(None);
     }
     let (start, end) = (from.max(&keys.from), keys.to.as_deref());

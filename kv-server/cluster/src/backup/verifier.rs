@@ -1,4 +1,4 @@
-//! Verification of the newest chain by the nodes that do not upload it. The leader cannot tell a shared folder from a local
+//! Verification of the newest chain by the nodes that do not upload it. The leader cannot tell a shared directory from a local
 //! one, and reads back its own cache.
 //!
 //! Findings go to the node's status, and as notices to the target: a restore reads those about missing revisions, and the

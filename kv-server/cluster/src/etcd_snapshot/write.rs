@@ -7,7 +7,7 @@ use std::path::Path;
 use kv_etcd_file::{KeyValue, Lease, Role, User, UserOptions, Writer};
 use kv_server_machine::auth;
 use kv_server_machine::record::export::{AuthRows, Exported};
-use raft_node::host::Export;
+use raft_node::mvcc::Export;
 
 use super::{password, permission};
 

@@ -9,11 +9,11 @@ use kv_server_node::types::Error;
 use rpc_core::rpc::Ctx;
 
 use super::Features;
-use crate::follow;
-use crate::follow::cluster;
-use crate::follow::cluster::{Answer, Followed, Question};
-use crate::follow::members::{MemberQuestion, StandbyMember};
-use crate::follow::source::{Pair, SourceError};
+use crate::standby;
+use crate::standby::cluster;
+use crate::standby::cluster::{Answer, Followed, Question};
+use crate::standby::members::{MemberQuestion, StandbyMember};
+use crate::standby::source::{Pair, SourceError};
 
 impl KvStandby for Features {
     // As the status of the node, it needs neither a right nor a quorum.
@@ -22,13 +22,13 @@ impl KvStandby for Features {
         running
             .require_data(self.service.runtime(), answer_by(self.service.runtime().now(), ctx.deadline))
             .await?;
-        self.follow().recent_status(asks_leader).await
+        self.replicator().recent_status(asks_leader).await
     }
 
     async fn follow_order(&self, ctx: Ctx, order: FollowOrder) -> Result<FollowStatus, KvError> {
         let replaces = matches!(order, FollowOrder::Start { replace: true, .. });
         let admitted = self.service.admit(&ctx, Operation::Follow { replaces }).await?;
-        let work = follow::order(self.follow(), order, admitted.deadline);
+        let work = standby::order(self.replicator(), order, admitted.deadline);
         admitted.serve_as(work, requests::ordered).await
     }
 
@@ -37,15 +37,15 @@ impl KvStandby for Features {
         let running = admitted.running;
         let work = async {
             running.cluster()?;
-            follow::inspect(self.follow(), request).await
+            standby::inspect(self.replicator(), request).await
         };
         admitted.serve(work).await
     }
 }
 
 impl Features {
-    /// Checks that this node may show its data to a follower, and obey its fence.
-    async fn admit_follower(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
+    /// Checks that this node may show its data to a standby, and obey its fence.
+    async fn admit_standby(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
         // The data says whether authentication is on.
         running
             .require_data(self.service.runtime(), answer_by(self.service.runtime().now(), ctx.deadline))
@@ -63,14 +63,14 @@ impl Followed for Features {
         let running = self.service.wait_for_start().await;
         let deadline = answer_by(self.service.runtime().now(), ctx.deadline);
         if !matches!(question, Question::Alive) {
-            self.admit_follower(&ctx, running).await.map_err(source_error)?;
+            self.admit_standby(&ctx, running).await.map_err(source_error)?;
         }
 
         let is_open_poll = matches!(question, Question::Changes(_)) && !running.requires_users();
         let answer = cluster::serve(self.service.runtime(), &running.node, pair, question, deadline).await?;
         // Authentication may have been turned on during the wait, before these changes were made.
         if is_open_poll && running.requires_users() {
-            self.admit_follower(&ctx, running).await.map_err(source_error)?;
+            self.admit_standby(&ctx, running).await.map_err(source_error)?;
         }
         Ok(answer)
     }
@@ -81,11 +81,11 @@ impl StandbyMember for Features {
         self.service.check_sender(&ctx)?;
         let running = self.service.wait_for_start().await;
         running.check_cluster(cluster)?;
-        Ok(self.follow().answer(question))
+        Ok(self.replicator().answer(question))
     }
 }
 
-/// Converts a refusal for a follower.
+/// Converts a refusal for a standby.
 fn source_error(error: Error) -> SourceError {
     match error.auth() {
         Some(_) => SourceError::Refused(error.to_string()),

@@ -18,8 +18,8 @@ use rpc_core::security::Security;
 use tokio::sync::Notify;
 
 use crate::backup::Schedule;
-use crate::follow::Outside;
 use crate::size::SizeConfig;
+use crate::standby::Outside;
 
 /// Maximum delay of an acknowledgement. A write is answered when a majority has synced it. With this delay,
 /// the acknowledgement can be sent together with that answer instead of before it. As a cost, a lost request
@@ -122,7 +122,7 @@ impl ServerConfig {
     pub fn set_memory(&mut self, memory: u64) {
         let Buffers { writes, incoming, answers, snapshot_undo, .. } = Shares::of(memory).buffers;
         self.node.limits.proposal_bytes_max = writes as usize;
-        self.node.host.snapshot_undo_bytes_max = snapshot_undo as usize;
+        self.node.engine.snapshot_undo_bytes_max = snapshot_undo as usize;
         self.transport.reassembly_bytes_max = incoming;
         self.transport.answers_bytes_max = answers;
         self.transport.message_size_max = MESSAGE_SIZE_MAX;

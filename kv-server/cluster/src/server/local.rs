@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{BackupStatus, FollowStatus, KvBackupClient, KvError};
 use kv_client_requests::Client;
-use kv_server_node::port::{ANSWER_TIME_MAX, PortNode};
+use kv_server_node::local::{ANSWER_TIME_MAX, LocalNode};
 use kv_server_node::types::{Answer, Error, RequestContext};
 use rpc_core::rpc::CallError;
 use rpc_core::runtime::Runtime;
@@ -49,7 +49,7 @@ pub struct Snapshot {
 pub struct LocalServer(Arc<Shared>);
 
 struct Shared {
-    node: PortNode,
+    node: LocalNode,
     /// Runtime of the callers.
     runtime: Runtime,
     process: Option<Box<dyn Process>>,
@@ -60,9 +60,9 @@ struct Shared {
 }
 
 impl Deref for LocalServer {
-    type Target = PortNode;
+    type Target = LocalNode;
 
-    fn deref(&self) -> &PortNode {
+    fn deref(&self) -> &LocalNode {
         &self.0.node
     }
 }
@@ -70,7 +70,7 @@ impl Deref for LocalServer {
 impl LocalServer {
     /// Creates the server for callers whose tasks run in `runtime`. Requests wait for [`LocalServer::start`].
     pub fn new(runtime: Runtime, process: Option<Box<dyn Process>>) -> Self {
-        let node = PortNode::new(runtime.clone());
+        let node = LocalNode::new(runtime.clone());
         Self(Arc::new(Shared {
             node,
             runtime,
@@ -123,7 +123,7 @@ impl LocalServer {
     /// it makes none.
     pub fn backup_status(&self, address: Option<String>) -> Answer<Option<BackupStatus>> {
         let local = self.clone();
-        self.ask_node(RequestContext::port(), |call| async move {
+        self.ask_node(RequestContext::internal(), |call| async move {
             let Some(address) = address else {
                 return Ok(local.server().backups().map(|backups| backups.status()));
             };
@@ -141,8 +141,8 @@ impl LocalServer {
     /// Returns the relations to other clusters: as the leader knows them if `asks_leader` and it answers.
     pub fn follow_status(&self, asks_leader: bool) -> Answer<FollowStatus> {
         let local = self.clone();
-        self.ask_node(RequestContext::port(), move |_| async move {
-            Ok(local.server().features.follow().recent_status(asks_leader).await?)
+        self.ask_node(RequestContext::internal(), move |_| async move {
+            Ok(local.server().features.replicator().recent_status(asks_leader).await?)
         })
     }
 

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use kv_server_machine::KvMachine;
 use kv_server_node::memory::mebibytes_for;
 use raft_node::disk::Disk;
-use raft_node::host::IndexTooLarge;
+use raft_node::mvcc::IndexTooLarge;
 use raft_node::resolver::KnownAddresses;
 use raft_node::{Boot, Rescue, StartError};
 use rpc_core::driver::{DatagramSocket, Probe};

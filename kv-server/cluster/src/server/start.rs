@@ -19,10 +19,10 @@ use super::config::{BackupOptions, ServerConfig};
 use super::opening::{Opening, explain_shortage};
 use super::{Server, method_class};
 use crate::backup::Backups;
-use crate::follow::Follow;
 use crate::methods::Features;
 use crate::size::applicant::Applicant;
 use crate::size::leader::Sizing;
+use crate::standby::Replicator;
 
 impl Server {
     /// Starts a node with its data on `disk` and its traffic through `socket`. It serves requests as soon as
@@ -90,7 +90,7 @@ async fn start(
     config.apply_to(&node);
 
     let others = config.others();
-    let follow = Arc::new(Follow::new(
+    let replicator = Arc::new(Replicator::new(
         runtime.clone(),
         node.clone(),
         peer.clone(),
@@ -101,7 +101,7 @@ async fn start(
     ));
     service.spawn_tasks(config.service, &node, &peer);
     let backups = config.backups.map(|backups| new_backups(backups, &service, &node, &peer));
-    features.start(Arc::clone(&follow), backups.clone());
+    features.start(Arc::clone(&replicator), backups.clone());
     if let Some(config) = config.size {
         let applicant = Applicant {
             runtime: runtime.clone(),
@@ -115,7 +115,7 @@ async fn start(
         runtime.spawn("place", applicant.run());
     }
 
-    service.start(Running { node: node.clone(), peer: peer.clone(), hook: follow });
+    service.start(Running { node: node.clone(), peer: peer.clone(), hook: replicator });
     Ok(Server { runtime, node, peer, service, features })
 }
 

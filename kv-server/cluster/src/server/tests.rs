@@ -188,7 +188,7 @@ fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
         site.fill(0..).await;
         RESIDENT.set(MEMORY_MIN);
         site.pass(1).await;
-        let port_room = site.server.service.memory.settle_with_port(0);
+        let port_room = site.server.service.memory.settle_with_http(0);
 
         let backups = site.server.backups().unwrap();
         site.server.runtime.spawn("backups", Arc::clone(backups).run());
@@ -198,7 +198,7 @@ fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
 
         assert_eq!(backups.status().revision, Some(site.present().revision));
         assert_eq!(backups.failure_count(), 0);
-        assert!(site.server.service.memory.settle_with_port(0) <= port_room - (4 << 20));
+        assert!(site.server.service.memory.settle_with_http(0) <= port_room - (4 << 20));
     });
 }
 

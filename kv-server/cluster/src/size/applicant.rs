@@ -18,7 +18,7 @@ use rpc_core::runtime::Runtime;
 use super::SizeConfig;
 use crate::backup::Backups;
 
-/// Node that asks for its place.
+/// Node that asks for its slot.
 pub(crate) struct Applicant {
     pub(crate) runtime: Runtime,
     pub(crate) node: Node<KvMachine>,

@@ -1,4 +1,4 @@
-//! Decisions of the leader about the members, without I/O: whether a node gets a place, and how the cluster shrinks.
+//! Decisions of the leader about the members, without I/O: whether a node gets a slot, and how the cluster shrinks.
 
 use std::cmp::Reverse;
 
@@ -29,18 +29,18 @@ pub(crate) struct Member {
     pub(crate) answers: bool,
 }
 
-/// Reaction to a node that asks for its place.
+/// Reaction to a node that asks for its slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
     /// Change nothing, and answer this.
     Answer(JoinReply),
     /// Add the node as a voter.
     Add,
-    /// Give the node the place of the member with this id.
+    /// Give the node the slot of the member with this id.
     Replace(u64),
 }
 
-/// Decides whether the node that sent `request` gets a place.
+/// Decides whether the node that sent `request` gets a slot.
 pub(crate) fn admission(view: &View, request: &JoinRequest) -> Admission {
     if request.cluster.is_some() && request.cluster != view.cluster {
         return Admission::Answer(JoinReply::Foreign);

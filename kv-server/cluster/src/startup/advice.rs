@@ -20,9 +20,9 @@ pub enum Advice {
     StartFounders(Vec<Absent>),
     /// Start these members, empty or restored from the same state.
     StartRestorers(Vec<Absent>),
-    /// Start these members on etcd's folders, or force this one to go on without them.
+    /// Start these members on etcd's directories, or force this one to go on without them.
     StartHeirs(Vec<Absent>),
-    /// Start the members at these addresses, or recover the cluster from one of their folders.
+    /// Start the members at these addresses, or recover the cluster from one of their directories.
     RegainQuorum(Vec<String>),
     /// Wait until the host names in these addresses resolve. Nothing says that their members are lost.
     AwaitNames(Vec<String>),
@@ -30,11 +30,11 @@ pub enum Advice {
     Reconnect(String),
     /// Give the cluster of the member at this address its quorum back. It has all of this node's data.
     Revive(String),
-    /// Put this member's real folder in place, or set the present one aside. The member at this address has the data.
+    /// Put this member's real directory in place, or set the present one aside. The member at this address has the data.
     MountData(String),
-    /// Start the members at these addresses, or set the folder aside if another cluster has taken over.
+    /// Start the members at these addresses, or set the directory aside if another cluster has taken over.
     Choose(Vec<String>),
-    /// Start the other members, or get the keys back from this folder inside the data folder.
+    /// Start the other members, or get the keys back from this directory inside the data directory.
     Reclaim(String),
     /// Add this node through the members at these addresses.
     Add(Vec<String>),
@@ -58,15 +58,15 @@ pub enum Advice {
         /// Addresses of the other members.
         members: Vec<String>,
     },
-    /// Set the folder aside and start again, unless its data is the one to keep.
+    /// Set the directory aside and start again, unless its data is the one to keep.
     SetAside,
-    /// Set the folder aside and start again. The other members have all its writes.
+    /// Set the directory aside and start again. The other members have all its writes.
     Rejoin,
-    /// Save the writes that only this folder has, set it aside, and start again.
+    /// Save the writes that only this directory has, set it aside, and start again.
     Salvage,
     /// Leave this clone stopped, or make it a member of its own.
     Discard,
-    /// Delete these folders inside the data folder, if the other members serve.
+    /// Delete these directories inside the data directory, if the other members serve.
     FreeSpace(Vec<String>),
 }
 

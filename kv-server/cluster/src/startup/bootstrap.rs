@@ -63,7 +63,7 @@ async fn take_orders(startup: &StartupConfig, server: &Server) {
     let mut is_told = false;
     while server.node().status().cluster.is_none() {
         // The command reports an order that is not taken.
-        if startup.folder.take_start_over().unwrap_or(false) {
+        if startup.data_dir.take_start_over().unwrap_or(false) {
             if !std::mem::replace(&mut is_told, true) {
                 tracing::warn!("an operator has ordered to start over with an empty cluster");
             }

@@ -50,7 +50,7 @@ pub(super) async fn prepare(startup: &StartupConfig, server: &Server, reason: &s
 
 /// As [`prepare`], for a start that has found damage, and may rebuild the node. The damaged files are its record.
 pub(super) async fn prepare_at_start(startup: &StartupConfig, data: &DamagedData) -> Ending {
-    let before = startup.folder.state().ok();
+    let before = startup.data_dir.state().ok();
     tracing::warn!("the data cannot be repaired, so this node asks the other members whether they serve");
     let Err(obstacle) = rebuild::begin(startup, data).await else { return Ending::Rebuild };
     startup.tell_not_rebuilt(&obstacle);
@@ -58,7 +58,7 @@ pub(super) async fn prepare_at_start(startup: &StartupConfig, data: &DamagedData
     let is_emptied = || {
         before
             .as_ref()
-            .zip(startup.folder.state().ok())
+            .zip(startup.data_dir.state().ok())
             .is_some_and(|(before, now)| now.is_emptied_since(before))
     };
     if is_emptied() {

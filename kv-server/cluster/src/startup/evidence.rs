@@ -9,8 +9,8 @@ use std::io;
 use std::path::{self, Path};
 use std::sync::Arc;
 
-use crate::folder::Volume;
-use crate::folder::real::Directory;
+use crate::data_dir::Volume;
+use crate::data_dir::real::Directory;
 
 /// Maximum number of lines. The oldest are dropped.
 const LINES_MAX: usize = 32;

@@ -12,7 +12,7 @@ use crate::server::Server;
 
 /// Deletes the spare copies of earlier rebuilds, once this member votes again.
 pub(super) async fn delete_spare(startup: &StartupConfig, server: &Server) {
-    let Ok(state) = startup.folder.state() else { return };
+    let Ok(state) = startup.data_dir.state() else { return };
     if state.aside_names().len() < 2 {
         return;
     }
@@ -25,7 +25,7 @@ pub(super) async fn delete_spare(startup: &StartupConfig, server: &Server) {
     };
 
     for copy in state.spare_copies(cluster) {
-        let folder = startup.folder.clone();
+        let folder = startup.data_dir.clone();
         let name = copy.clone();
         // Large files take seconds to delete, and this is the thread of consensus.
         match on_thread(&startup.runtime, "old copies", async move { folder.delete_copy(&name) }).await {
@@ -41,9 +41,9 @@ fn votes(status: &Status) -> bool {
     status.is_ready() && status.members.iter().any(|member| member.voter && member.id == status.id)
 }
 
-/// Tells the operator once if the disk fills up while it has set-aside folders.
+/// Tells the operator once if the disk fills up while it has set-aside directories.
 pub(super) async fn watch_space(startup: &StartupConfig, server: &Server) {
-    if startup.folder.state().is_ok_and(|state| state.aside_names().is_empty()) {
+    if startup.data_dir.state().is_ok_and(|state| state.aside_names().is_empty()) {
         return;
     }
     while !server.node().condition().is_disk_full {
@@ -52,13 +52,13 @@ pub(super) async fn watch_space(startup: &StartupConfig, server: &Server) {
     advise(startup);
 }
 
-/// Names the set-aside folders, if there are any, to the operator of a node that lacks space.
+/// Names the set-aside directories, if there are any, to the operator of a node that lacks space.
 pub(super) fn advise(startup: &StartupConfig) {
-    let asides = startup.folder.state().map(|state| state.aside_names()).unwrap_or_default();
+    let asides = startup.data_dir.state().map(|state| state.aside_names()).unwrap_or_default();
     if asides.is_empty() {
         return;
     }
-    let taken = size::text(startup.folder.size_of(&asides));
+    let taken = size::text(startup.data_dir.size_of(&asides));
     let cause =
         format!("this node lacks disk space, and its former data in {} takes {taken}", asides.join(", "));
     startup.surroundings.advise(Some(&Notice { cause, advice: Advice::FreeSpace(asides) }));

@@ -17,13 +17,13 @@ pub(super) async fn begin(startup: &StartupConfig, data: &DamagedData) -> Result
     if data.is_widespread {
         return Err("the other members have the same damage".to_owned());
     }
-    let state = startup.folder.state().map_err(|_| "it cannot read its data directory")?;
+    let state = startup.data_dir.state().map_err(|_| "it cannot read its data directory")?;
     if let Some(limit) = state.rebuild_limit(startup.runtime.wall_ms()) {
         return Err(limit.to_string());
     }
 
     let home = wait_for_others(startup, cluster, &other_addresses(startup, data)).await?;
-    let begun = startup.folder.begin_rebuild(home, startup.runtime.wall_ms());
+    let begun = startup.data_dir.begin_rebuild(home, startup.runtime.wall_ms());
     begun.map_err(|error| format!("it cannot set its data aside: {error}"))
 }
 

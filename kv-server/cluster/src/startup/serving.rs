@@ -21,14 +21,14 @@ pub(super) async fn attend(startup: &StartupConfig, server: &Server) {
     if standing.is_forced && server.node().status().members.len() > 1 {
         tracing::warn!("--force-new-cluster has removed no member, because the cluster has a quorum");
     }
-    if let Err(error) = startup.folder.record_service(&startup.runtime, standing) {
+    if let Err(error) = startup.data_dir.record_service(&startup.runtime, standing) {
         tracing::warn!(%error, "the data directory does not record that this node has served");
     }
     if standing.is_cleaned_up {
         tracing::warn!(
             "member/ was deleted, but this node is still a member, so it keeps its data, which is beside it"
         );
-        startup.mark_folder();
+        startup.mark_data_dir();
     }
     startup.surroundings.serves();
 }

@@ -15,7 +15,7 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::advice::Notice;
 use super::evidence::Evidence;
-use crate::folder::{DataFolder, Standing};
+use crate::data_dir::{DataDir, Standing};
 use crate::server::ServerConfig;
 
 /// Network and operator of a node, real or simulated.
@@ -56,13 +56,13 @@ pub struct StartupConfig {
     pub runtime: Runtime,
     /// Network and operator.
     pub surroundings: Arc<dyn Surroundings>,
-    /// Settings of the node. The inputs of the decision that follow from the socket, the size and the folder are filled in at the start.
+    /// Settings of the node. The inputs of the decision that follow from the socket, the size and the directory are filled in at the start.
     pub server: ServerConfig,
-    /// Data folder.
-    pub folder: DataFolder,
-    /// Record of the node's cluster outside that folder, if it keeps one.
+    /// Data directory.
+    pub data_dir: DataDir,
+    /// Record of the node's cluster outside that directory, if it keeps one.
     pub evidence: Option<Evidence>,
-    /// Result of [`DataFolder::prepare`].
+    /// Result of [`DataDir::prepare`].
     pub standing: Standing,
     /// An empty node replaces the member whose data it has lost, and a node sets data aside that it cannot repair.
     pub replace_lost: bool,
@@ -70,15 +70,15 @@ pub struct StartupConfig {
     pub rebuild: bool,
     /// The node runs as `etcd`, among scripts that were written for it.
     pub is_etcd: bool,
-    /// etcd may start in the folder, without this node's writes.
+    /// etcd may start in the directory, without this node's writes.
     pub allows_etcd_rollback: bool,
 }
 
 impl StartupConfig {
     /// Lets the next start see what scripts for etcd do to `member/` from now on. Also call this after a clean stop.
-    pub fn mark_folder(&self) {
+    pub fn mark_data_dir(&self) {
         if self.is_etcd {
-            self.folder.mark(&self.runtime);
+            self.data_dir.mark(&self.runtime);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Calls of the store, with errors in etcd's form.
 
 use kv_client::CommitOutcome;
-use kv_client::api::{CommitReply, Performed, Terms, Transaction};
+use kv_client::api::{CommitReply, Performed, Transaction, TxnOptions};
 use kv_server_machine::native_txn::Commit;
 use kv_server_node::types::View;
 
@@ -64,13 +64,13 @@ pub(crate) async fn commit(gateway: &Gateway, transaction: Transaction) -> Resul
     commit_with(gateway, transaction, None).await
 }
 
-/// As [`commit`], with terms if there are any.
+/// As [`commit`], with options if there are any.
 pub(crate) async fn commit_with(
     gateway: &Gateway,
     transaction: Transaction,
-    terms: Option<Terms>,
+    options: Option<TxnOptions>,
 ) -> Result<Performed, Fault> {
-    performed(gateway.commit(Commit { transaction, terms, ..Commit::default() }).await?)
+    performed(gateway.commit(Commit { transaction, options, ..Commit::default() }).await?)
 }
 
 /// Returns the results of a transaction that has both branches.

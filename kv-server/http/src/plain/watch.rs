@@ -11,7 +11,7 @@ use hyper::StatusCode;
 use hyper::body::Frame;
 use hyper::http::request::Parts;
 use kv_client::api::{At, Change, KeyRange, KvError};
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use kv_server_node::types::Error;
 use kv_server_node::types::watch::{Page, Update, Watch};
 use rpc_core::runtime::BoxFuture;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv_client::api::Change;
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use kv_server_node::types::Error;
 use kv_server_node::types::watch::Page;
 

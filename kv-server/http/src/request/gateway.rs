@@ -15,7 +15,7 @@ use kv_client::api::{
 use kv_client::{TIMEOUT_DEFAULT, Token};
 use kv_server_cluster::server::LocalServer;
 use kv_server_machine::native_txn::Commit;
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use kv_server_node::types::answers::Reader;
 use kv_server_node::types::watch::{Selection, Update, Watch};
 use kv_server_node::types::{Answer, Error, MemberError, RequestContext, WriteError};
@@ -301,7 +301,7 @@ impl Gateway {
             consistency: Consistency::Linearizable,
         };
         // Everyone may know the revision, which is in all answers.
-        self.node.read(RequestContext::port(), request)
+        self.node.read(RequestContext::internal(), request)
     }
 
     /// Returns a subscription without watches for the client.

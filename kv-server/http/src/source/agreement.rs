@@ -1,10 +1,10 @@
-//! Comparison of the members of etcd. A follower reads from one of them, and by default etcd does not compare them.
+//! Comparison of the members of etcd. A standby reads from one of them, and by default etcd does not compare them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use kv_server_cluster::follow::source::{Depth, Source, SourceError};
+use kv_server_cluster::standby::source::{Depth, Source, SourceError};
 
 use super::channel::Channel;
 use super::{Etcd, users};

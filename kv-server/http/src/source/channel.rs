@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper::Uri;
 use kv_client::api::SourceConfig;
-use kv_server_cluster::follow::source::{Pair, SourceError};
+use kv_server_cluster::standby::source::{Pair, SourceError};
 use kv_x509::{Authorities, ServerVerifier, provider};
 use prost::Message;
 use rpc_core::runtime::Runtime;

@@ -9,7 +9,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::{HeaderMap, Request, StatusCode, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use kv_server_cluster::follow::source::SourceError;
+use kv_server_cluster::standby::source::SourceError;
 use kv_x509::Refusal;
 use percent_encoding::percent_decode;
 use prost::Message;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use kv_server_cluster::follow::source::{Changes, Feed, Reply, SourceError};
+use kv_server_cluster::standby::source::{Changes, Feed, Reply, SourceError};
 use kv_server_machine::record::Record;
 
 use super::channel::{Channel, LARGE_TIMEOUT, check_header};

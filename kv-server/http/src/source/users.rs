@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Write};
 
 use kv_etcd_file::Reader;
-use kv_server_cluster::follow::source::{Access, SourceError};
+use kv_server_cluster::standby::source::{Access, SourceError};
 use tokio::sync::oneshot;
 
 use super::Etcd;

@@ -53,7 +53,7 @@ pub(super) async fn single() -> LocalServer {
 
 /// Returns the context of a request that has all rights, and fails only if the node hangs.
 fn context() -> RequestContext {
-    RequestContext { timeout: Duration::from_secs(30), ..RequestContext::port() }
+    RequestContext { timeout: Duration::from_secs(30), ..RequestContext::internal() }
 }
 
 impl Port {

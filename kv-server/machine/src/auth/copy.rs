@@ -71,8 +71,8 @@ impl AccessRows {
                 }
                 AuthCommand::GrantRole(name, role) => {
                     let roles = &mut users.get_mut(&name).ok_or_else(damaged)?.roles;
-                    if let Err(place) = roles.binary_search(&role) {
-                        roles.insert(place, role);
+                    if let Err(position) = roles.binary_search(&role) {
+                        roles.insert(position, role);
                     }
                 }
                 AuthCommand::SetKey(name, key) => {

@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raft_node::host::RowRange;
 use raft_node::machine::RowsRead;
+use raft_node::mvcc::RowRange;
 
 use crate::{CLASS_KEY, FORMAT, row_key};
 

@@ -12,32 +12,32 @@ use super::{Halt, Plan, Rejection, Step, has_plain};
 pub(super) struct RemovedRange {
     set: RowSet,
     /// Number of changes before this one.
-    place: usize,
+    position: usize,
 }
 
 impl Plan<'_> {
     /// Plans the removal of a range. Returns the number of keys in it that no earlier operation removes. Only a
-    /// transaction with terms may remove a key twice.
+    /// transaction with options may remove a key twice.
     pub(super) fn remove_range(&mut self, range: &KeyRange) -> Result<u64, Halt> {
         if has_plain(self.rows, range)? {
             return Err(Rejection::PlainKeys.into());
         }
         let set = keys::set_of(&range.from, range.to.as_deref());
         let parts = set.without(self.ranges.iter().map(|earlier| &earlier.set));
-        if self.terms.is_none() && set.without(&parts).iter().any(|shared| self.has_key(shared)) {
+        if self.options.is_none() && set.without(&parts).iter().any(|shared| self.has_key(shared)) {
             return Err(Rejection::Twice.into());
         }
         let mut count: u64 = parts.iter().map(|part| self.rows.count_in(part)).sum();
         for (key, write) in self.changes.iter().filter(|(_, write)| write.held.is_some()) {
             let row_key = row_key(key);
             if parts.iter().any(|part| part.contains(&row_key, 0)) {
-                if write.value.is_some() || self.terms.is_none() {
+                if write.value.is_some() || self.options.is_none() {
                     return Err(Rejection::Twice.into());
                 }
                 count -= 1;
             }
         }
-        self.ranges.push(RemovedRange { set, place: self.place() });
+        self.ranges.push(RemovedRange { set, position: self.position() });
         Ok(count)
     }
 
@@ -51,16 +51,16 @@ impl Plan<'_> {
         self.ranges.iter().any(|range| self.has_key(&RowSet { tag: Some(lease), ..range.set.clone() }))
     }
 
-    /// Returns the steps that remove the ranges, with their places. They leave out the keys that the transaction
+    /// Returns the steps that remove the ranges, with their positions. They leave out the keys that the transaction
     /// creates: a delete sees the state before it.
     pub(super) fn range_steps(&self) -> Vec<(usize, Step)> {
         let mut steps = Vec::new();
-        for RemovedRange { set, place } in &self.ranges {
+        for RemovedRange { set, position } in &self.ranges {
             let created =
-                self.changes.iter().filter(|(_, write)| write.held.is_none() && write.place < *place);
+                self.changes.iter().filter(|(_, write)| write.held.is_none() && write.position < *position);
             let created: Vec<RowSet> =
                 created.map(|(key, _)| keys::set_of(key, Some(&[key, &[0][..]].concat()))).collect();
-            steps.extend(set.without(&created).into_iter().map(|part| (*place, Step::Remove(part))));
+            steps.extend(set.without(&created).into_iter().map(|part| (*position, Step::Remove(part))));
         }
         steps
     }

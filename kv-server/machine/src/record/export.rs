@@ -5,8 +5,8 @@ use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use raft_node::host::ExportedRow;
 use raft_node::machine::{RowVisitor, RowsRead, Version};
+use raft_node::mvcc::ExportedRow;
 
 use crate::keys::Found;
 use crate::lease::{self, Lease};

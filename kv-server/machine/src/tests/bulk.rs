@@ -1,6 +1,6 @@
 //! Deletes and leases of any size, and ids of leases, since format level 7.
 
-use kv_client_protocol::api::{Attach, KeyRange, Operation, Terms, Transaction};
+use kv_client_protocol::api::{Attach, KeyRange, Operation, Transaction, TxnOptions};
 use rpc_core::random::SeededRandom;
 
 use super::versioned::Versioned;
@@ -15,7 +15,7 @@ fn state_at(level: u8) -> Versioned {
 }
 
 fn commit(rows: &mut Versioned, transaction: Transaction, lease: Option<u64>) -> TransactionAnswer {
-    let command = TransactionCommand::With(transaction, Terms { lease, ..Terms::default() });
+    let command = TransactionCommand::With(transaction, TxnOptions { lease, ..TxnOptions::default() });
     TransactionAnswer::decode(&rows.apply(&command)).unwrap()
 }
 
@@ -59,7 +59,7 @@ fn small_transactions_have_the_same_results_as_before() {
         }
         let command = match random.below(2) {
             0 => TransactionCommand::Transaction(transaction),
-            _ => TransactionCommand::With(transaction, Terms::default()),
+            _ => TransactionCommand::With(transaction, TxnOptions::default()),
         };
         let answers = [&mut earlier, &mut later].map(|rows| TransactionAnswer::decode(&rows.apply(&command)));
         match answers {

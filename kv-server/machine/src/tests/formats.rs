@@ -10,8 +10,8 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use kv_client_protocol::api::{
     self, Access, Attach, AuthChange, AuthError, Condition, FollowPhase, Increment, Increments, KeyRange,
-    Operation, Permission, Relation, SourceConfig, SourceKind, Standby, Switched, Terms, Test, Transaction,
-    WriteOp,
+    Operation, Permission, Relation, SourceConfig, SourceKind, Standby, Switched, Test, Transaction,
+    TxnOptions, WriteOp,
 };
 use raft_types::Tip;
 use serde::Serialize;
@@ -20,12 +20,12 @@ use serde::de::DeserializeOwned;
 use crate::alarms::{Alarms, Change, Kind};
 use crate::auth::{AuthCommand, Password, Role, Settings, User};
 use crate::digest::Digest;
-use crate::follow::{
-    Command, Fence, Follower, KeyTotals, NewCopy, Objection, OldSite, Order, Outcome, Part, Relations,
-    Sealed, StagingArea, Step,
-};
 use crate::lease::SourceLease;
 use crate::native_txn::{Commit, Rejection, TransactionAnswer, TransactionCommand};
+use crate::standby::{
+    Command, Fence, KeyTotals, NewCopy, Objection, OldSite, Order, Outcome, Part, Relations, Sealed,
+    StagingArea, StandbyState, Step,
+};
 use crate::stored::Stored;
 use crate::token_ends::{Extension, TokenId};
 use crate::{CommandAnswer, Expect, FORMAT, FORMAT_TRANSACTION, KeyCommand, decode_as, encode_as};
@@ -78,8 +78,8 @@ fn transaction() -> Transaction {
     }
 }
 
-fn terms() -> Terms {
-    Terms { ranges: vec![("r".into(), range())], lease: Some(9) }
+fn options() -> TxnOptions {
+    TxnOptions { ranges: vec![("r".into(), range())], lease: Some(9) }
 }
 
 fn plain_increments() -> Increments {
@@ -153,9 +153,9 @@ fn puts_deletes_and_compare_and_sets() {
 fn transactions_leases_and_alarms() {
     let commands = [
         TransactionCommand::Transaction(transaction()),
-        TransactionCommand::With(Transaction::default(), terms()),
+        TransactionCommand::With(Transaction::default(), options()),
         TransactionCommand::Increment(Transaction::default(), None, plain_increments()),
-        TransactionCommand::Increment(Transaction::default(), Some(terms()), bounded_increments()),
+        TransactionCommand::Increment(Transaction::default(), Some(options()), bounded_increments()),
         TransactionCommand::Renew(vec![7, 256]),
         TransactionCommand::Compact(256),
         TransactionCommand::Alarms(Change::Raise(1, Kind::NoSpace)),
@@ -239,7 +239,7 @@ fn commands_of_a_standby() {
     ];
     assert_section("steps", &steps.map(|step| round_trip(Command::Step { epoch: 7, step })));
 
-    assert_section("fence", &[round_trip(Command::Fence { follower: 1, epoch: 2, is_raised: true })]);
+    assert_section("fence", &[round_trip(Command::Fence { standby: 1, epoch: 2, is_raised: true })]);
 }
 
 fn round_trip(command: Command) -> Bytes {
@@ -339,7 +339,7 @@ fn rows_of_users_and_alarms() {
 #[test]
 fn rows_of_a_standby() {
     let following = |phase, fence| {
-        let follower = Follower {
+        let standby = StandbyState {
             source: 1,
             phase,
             has_copy: true,
@@ -354,12 +354,12 @@ fn rows_of_a_standby() {
             is_given_up: true,
             has_tried_fence: true,
         };
-        Relations { follower: Some(follower), ..Relations::default() }
+        Relations { standby: Some(standby), ..Relations::default() }
     };
     let switched = Relations {
         order_count: 1,
         epoch: 2,
-        follower: None,
+        standby: None,
         switched: Some(Switched { cluster: 3, revision: 4, was_forced: true }),
         fenced_for: Some(5),
         fence_epochs: vec![(6, 7)],
@@ -422,7 +422,7 @@ fn digests_of_requests() {
         Commit::from(transaction()),
         Commit {
             transaction: transaction(),
-            terms: Some(terms()),
+            options: Some(options()),
             is_bound: true,
             increments: plain_increments(),
         },

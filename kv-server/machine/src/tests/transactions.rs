@@ -1,6 +1,8 @@
 //! Transactions: leases, limits, records.
 
-use kv_client_protocol::api::{Attach, Condition, KeyRange, Operation, Relation, Terms, Test, Transaction};
+use kv_client_protocol::api::{
+    Attach, Condition, KeyRange, Operation, Relation, Test, Transaction, TxnOptions,
+};
 use rpc_core::random::SeededRandom;
 use rpc_core::sim::sweep;
 
@@ -222,17 +224,17 @@ fn the_number_of_steps_is_limited() {
     assert_eq!(old(STEPS_MAX + 1), CommandAnswer::Refused);
 }
 
-/// Commits a transaction with terms at format level 2.
-fn commit_with(rows: &mut Versioned, transaction: Transaction, terms: Terms) -> TransactionAnswer {
-    rows.moment.level = LEVEL_TERMS;
-    let detail = rows.apply(&TransactionCommand::With(transaction, terms));
+/// Commits a transaction with options at format level 2.
+fn commit_with(rows: &mut Versioned, transaction: Transaction, options: TxnOptions) -> TransactionAnswer {
+    rows.moment.level = LEVEL_TXN_OPTIONS;
+    let detail = rows.apply(&TransactionCommand::With(transaction, options));
     TransactionAnswer::decode(&detail).unwrap()
 }
 
 /// Grants a lease with a chosen id. Returns whether it was free.
 fn choose(rows: &mut Versioned, lease: u64) -> bool {
-    let terms = Terms { lease: Some(lease), ..Terms::default() };
-    match commit_with(rows, granting(of([put("k", Attach::New)])), terms) {
+    let options = TxnOptions { lease: Some(lease), ..TxnOptions::default() };
+    match commit_with(rows, granting(of([put("k", Attach::New)])), options) {
         TransactionAnswer::Performed { lease: Some(granted), .. } => granted == lease,
         TransactionAnswer::Refused(refused) => {
             assert_eq!(refused, Rejection::LeaseExists(lease));
@@ -244,10 +246,10 @@ fn choose(rows: &mut Versioned, lease: u64) -> bool {
 
 /// A program that does not know the command answers the same.
 #[test]
-fn terms_have_no_effect_before_format_level_2() {
+fn options_have_no_effect_before_format_level_2() {
     let mut rows = Versioned::new();
     rows.moment.level = 1;
-    let command = TransactionCommand::With(of([put("k", Attach::None)]), Terms::default());
+    let command = TransactionCommand::With(of([put("k", Attach::None)]), TxnOptions::default());
     assert_eq!(CommandAnswer::decode(&rows.apply(&command)), Some(CommandAnswer::Refused));
     assert_eq!(rows.leases_of_keys(), []);
 }
@@ -323,9 +325,9 @@ fn a_condition_on_a_range_must_hold_for_each_of_its_keys() {
     for number in 1..=count {
         rows.commit(of([Operation::put(format!("k{number:03}"), "v")]));
     }
-    let range = |prefix: &str| Terms {
+    let range = |prefix: &str| TxnOptions {
         ranges: vec![(bytes("name"), KeyRange::of_prefix(prefix.to_owned()))],
-        ..Terms::default()
+        ..TxnOptions::default()
     };
     for (prefix, relation, test, failure) in [
         ("k", Relation::Less, Test::Modified(count + 1), None),
@@ -348,15 +350,16 @@ fn a_condition_on_a_range_must_hold_for_each_of_its_keys() {
 }
 
 #[test]
-fn with_terms_a_key_may_be_removed_twice_but_not_put_and_removed() {
+fn with_options_a_key_may_be_removed_twice_but_not_put_and_removed() {
     let mut rows = Versioned::new();
     rows.commit(of([put("a", Attach::None), put("b", Attach::None)]));
     let all = Operation::Delete { keys: KeyRange::default() };
     let twice = of([Operation::delete("a"), all.clone(), all.clone()]);
     let refused = TransactionAnswer::Refused(Rejection::Twice);
     assert_eq!(rows.commit(twice.clone()), refused);
-    assert_eq!(commit_with(&mut rows, of([put("a", Attach::None), all]), Terms::default()), refused);
-    let TransactionAnswer::Performed { path, .. } = commit_with(&mut rows, twice, Terms::default()) else {
+    assert_eq!(commit_with(&mut rows, of([put("a", Attach::None), all]), TxnOptions::default()), refused);
+    let TransactionAnswer::Performed { path, .. } = commit_with(&mut rows, twice, TxnOptions::default())
+    else {
         panic!("refused")
     };
     assert_eq!((path.as_ref(), rows.leases_of_keys()), (&[1, 1, 1, 0][..], Vec::new()));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kv_client_protocol::api::{KeyRange, Operation, Terms, Transaction};
+use kv_client_protocol::api::{KeyRange, Operation, Transaction, TxnOptions};
 use rpc_core::random::SeededRandom;
 
 use super::versioned::Versioned;
@@ -80,12 +80,12 @@ fn a_range_is_removed_only_once_its_keys_were_moved() {
         [true, true, false]
     );
     assert_eq!(rows.commit(delete("a")), TransactionAnswer::Refused(Rejection::PlainKeys));
-    let terms = |prefix: &'static str| Terms {
+    let options = |prefix: &'static str| TxnOptions {
         ranges: vec![(bytes("name"), KeyRange::of_prefix(prefix))],
-        ..Terms::default()
+        ..TxnOptions::default()
     };
     let compares =
-        |prefix| uses_plain(&rows, &Commit { terms: Some(terms(prefix)), ..Commit::default() }).unwrap();
+        |prefix| uses_plain(&rows, &Commit { options: Some(options(prefix)), ..Commit::default() }).unwrap();
     assert_eq!([compares("a"), compares("c")], [true, false]);
     for transaction in [delete("c"), Transaction::default().then(Operation::delete("a1"))] {
         assert!(!uses_plain(&rows, &transaction.clone().into()).unwrap());

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use kv_server_machine::KvMachine;
 use raft_node::Node;
-use raft_node::host::{MemoryUse, index_size_of};
+use raft_node::mvcc::{MemoryUse, index_size_of};
 
 use super::in_flight::{InFlight, Usage};
 use crate::memory::{BackupLimits, Shares};
@@ -28,7 +28,7 @@ pub struct MemoryBudget {
     /// New keys that the state may not show yet.
     pub(crate) in_flight: Arc<InFlight>,
     /// Charges of the HTTP port, of the other clients, and of the backups.
-    port_size: AtomicU64,
+    http_size: AtomicU64,
     others_size: Arc<AtomicU64>,
     backups_size: Arc<AtomicU64>,
 
@@ -54,7 +54,7 @@ impl MemoryBudget {
             shares,
             keys_share: shares.map(|shares| OnceLock::from(shares.keys)).unwrap_or_default(),
             in_flight: Arc::default(),
-            port_size: AtomicU64::new(0),
+            http_size: AtomicU64::new(0),
             others_size: Arc::default(),
             backups_size: Arc::default(),
             lease_count: AtomicU64::new(0),
@@ -108,15 +108,15 @@ impl MemoryBudget {
     }
 
     /// Notes the charges of the HTTP port, and returns the memory that it may use.
-    pub fn settle_with_port(&self, size: u64) -> u64 {
-        self.port_size.store(size, Relaxed);
+    pub fn settle_with_http(&self, size: u64) -> u64 {
+        self.http_size.store(size, Relaxed);
         self.left_by_backups().saturating_sub(self.others_size.load(Relaxed)).max(self.clients_min())
     }
 
     /// Returns whether the clients outside of the HTTP port may hold `more` bytes than they do.
     pub(crate) fn has_room(&self, more: u64) -> bool {
-        let port_size = self.port_size.load(Relaxed).max(self.clients_min());
-        let max = self.left_by_backups().saturating_sub(port_size).max(self.clients_min());
+        let http_size = self.http_size.load(Relaxed).max(self.clients_min());
+        let max = self.left_by_backups().saturating_sub(http_size).max(self.clients_min());
         self.others_size.load(Relaxed) + more <= max
     }
 
@@ -155,7 +155,7 @@ impl MemoryBudget {
     }
 
     fn clients_size(&self) -> u64 {
-        self.port_size.load(Relaxed) + self.others_size.load(Relaxed) + self.backups_size.load(Relaxed)
+        self.http_size.load(Relaxed) + self.others_size.load(Relaxed) + self.backups_size.load(Relaxed)
     }
 
     fn left_by_backups(&self) -> u64 {

@@ -2,7 +2,7 @@
 //! effect.
 
 use kv_client_protocol::api::{Hint, KvError, Limited, Standby};
-use kv_server_machine::{KvMachine, follow};
+use kv_server_machine::{KvMachine, standby};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
@@ -49,7 +49,7 @@ pub(crate) fn hint(hint: outcome::Hint) -> Hint {
 
 /// Returns the error of a standby. Its sentence names the source, and ends with `rest`.
 pub fn following(rows: &dyn VersionsRead, rest: &str) -> KvError {
-    let config = follow::source(rows).ok().flatten();
+    let config = standby::source(rows).ok().flatten();
     let source = config.map_or_else(|| "a source".to_owned(), |config| config.kind.at(&config.endpoints));
     Standby::Follows.error(format_args!("{source}, {rest}"))
 }

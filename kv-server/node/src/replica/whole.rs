@@ -1,7 +1,7 @@
-//! Snapshots of a cluster that may be a follower. While it installs a copy, its keys are a mixture of two states.
+//! Snapshots of a cluster that may be a standby. While it installs a copy, its keys are a mixture of two states.
 
 use kv_client_protocol::api::{KvError, Standby};
-use kv_server_machine::{KvMachine, follow};
+use kv_server_machine::{KvMachine, standby};
 use raft_node::Node;
 use raft_node::outcome::ReadError;
 
@@ -15,7 +15,7 @@ pub async fn only_whole<T>(
     node: &Node<KvMachine>,
     take: impl Future<Output = Result<T, ReadError>>,
 ) -> Result<T, KvError> {
-    let whole_copy = || match node.look(|rows, _| follow::whole_copy(rows)) {
+    let whole_copy = || match node.look(|rows, _| standby::whole_copy(rows)) {
         Ok(Some(number)) => Ok(number),
         Ok(None) => Err(Standby::Follows.error("a source, and has no whole copy of it yet")),
         Err(error) => Err(KvError::Disk { reason: error.to_string() }),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use kv_client_protocol::api::{KvError, Standby};
-use kv_server_machine::follow::Relations;
-use kv_server_machine::{KvMachine, follow};
+use kv_server_machine::standby::Relations;
+use kv_server_machine::{KvMachine, standby};
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Age, Consistency, Read};
@@ -77,7 +77,7 @@ impl Running {
 
     /// Returns the cluster that gives the revisions of this one. A client can then continue at the source, too.
     pub(super) fn lineage(&self) -> Result<u128, KvError> {
-        if self.node.look(|rows, _| follow::standby(rows)) == Some(Standby::Follows)
+        if self.node.look(|rows, _| standby::role(rows)) == Some(Standby::Follows)
             && let Some(source) = self.predecessor()
         {
             return Ok(source);
@@ -101,10 +101,10 @@ pub fn check_readable(node: &Node<KvMachine>) -> Result<(), KvError> {
 
 /// Returns the error for any read of these rows, if there is one.
 fn unreadable(rows: &dyn VersionsRead) -> Option<KvError> {
-    match follow::standby(rows)? {
+    match standby::role(rows)? {
         Standby::Fenced => Some(refusal::fenced()),
         Standby::Follows => {
-            (!follow::is_whole(rows)).then(|| refusal::following(rows, "and has no whole copy of it yet"))
+            (!standby::is_whole(rows)).then(|| refusal::following(rows, "and has no whole copy of it yet"))
         }
     }
 }

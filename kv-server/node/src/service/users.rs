@@ -32,7 +32,7 @@ impl UsersState {
 /// State that identifies clients by their passwords and tokens.
 pub(crate) struct Logins<'a> {
     pub(super) users: &'a UsersState,
-    /// Clients of the port may arrive before the node runs.
+    /// Clients of the HTTP server may arrive before the node runs.
     pub(super) running: &'a SetOnce<Running>,
     pub(super) runtime: &'a Runtime,
     /// Notified after users or roles have changed, and every few minutes.

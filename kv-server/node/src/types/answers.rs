@@ -1,6 +1,6 @@
 //! Memory for answers, from the moment that their values are loaded until their bytes have left.
 //!
-//! Code that loads values holds a [`Reservation`] for them until it hands the encoded answer to the port. The port then
+//! Code that loads values holds a [`Reservation`] for them until it hands the encoded answer to the HTTP server. The HTTP server then
 //! charges the bytes themselves ([`Reader::charge`]). A reservation waits for memory. A charge never does, and delays
 //! later reservations instead.
 //!
@@ -31,7 +31,7 @@ mod tests;
 /// Maximum size in bytes of a small answer, which does not wait for larger ones.
 pub const SMALL_SIZE_MAX: usize = 64 << 10;
 
-/// Memory for the answers of one port. Clones share it.
+/// Memory for the answers of one HTTP server. Clones share it.
 #[derive(Clone)]
 pub struct AnswerMemory(Arc<Pool>);
 

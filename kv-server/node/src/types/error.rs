@@ -1,4 +1,4 @@
-//! Errors of requests, as values. They become text when they are sent: in an answer of the port, or in a [`KvError`].
+//! Errors of requests, as values. They become text when they are sent: in an answer of the HTTP server, or in a [`KvError`].
 
 use std::fmt;
 
@@ -24,7 +24,7 @@ pub enum Error {
     LeaseExists(u64),
     /// The text is not the token of a write.
     NoToken(TokenError),
-    /// This port cannot serve the request. The text says what to do instead.
+    /// This HTTP server cannot serve the request. The text says what to do instead.
     Unsupported(&'static str),
     /// A node did not answer. The text names the node and the last error.
     Unreachable(String),

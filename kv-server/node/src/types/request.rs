@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use kv_client_protocol::api::{Caller, Login, Terms, Transaction};
+use kv_client_protocol::api::{Caller, Login, Transaction, TxnOptions};
 use kv_client_requests::TIMEOUT_DEFAULT;
 use kv_server_machine::native_txn::Commit;
 use rpc_core::runtime::BoxFuture;
@@ -35,9 +35,9 @@ pub fn now<T>(answer: Result<T, Error>) -> Soon<T> {
 pub struct RequestContext {
     /// Client as it has proven who it is.
     pub login: Login,
-    /// Address and port of the client, which also identify its connection; `None` for work of the port itself.
+    /// Address and port of the client, which also identify its connection; `None` for work of the HTTP server itself.
     pub address: Option<SocketAddr>,
-    /// Memory for the answers on that connection; `None` for work of the port itself.
+    /// Memory for the answers on that connection; `None` for work of the HTTP server itself.
     pub reader: Option<Reader>,
     /// Time from the start of the request until it is answered, at the latest.
     pub timeout: Duration,
@@ -52,8 +52,8 @@ impl RequestContext {
         Self { login: login.into(), address: None, reader: None, timeout: TIMEOUT_DEFAULT, has_task: false }
     }
 
-    /// Returns the port itself, which may do everything.
-    pub fn port() -> Self {
+    /// Returns the context of the server's own work, which may do everything.
+    pub fn internal() -> Self {
         Self::new(Caller::Root)
     }
 }
@@ -65,7 +65,7 @@ pub enum Credential<'a> {
     Nothing,
     /// Token from `LocalNode::authenticate`.
     Token(&'a str),
-    /// Name in a certificate that the port has checked.
+    /// Name in a certificate that the HTTP server has checked.
     Certificate(&'a str),
 }
 
@@ -94,7 +94,8 @@ impl From<Grant> for Commit {
     fn from(Grant { id, ttl_ms }: Grant) -> Self {
         let transaction =
             Transaction { grant_ms: Some(ttl_ms), otherwise: Some(Vec::new()), ..Transaction::default() };
-        let terms = (id != 0).then(|| Terms { lease: Some(id.cast_unsigned()), ..Terms::default() });
-        Self { transaction, terms, ..Self::default() }
+        let options =
+            (id != 0).then(|| TxnOptions { lease: Some(id.cast_unsigned()), ..TxnOptions::default() });
+        Self { transaction, options, ..Self::default() }
     }
 }

@@ -70,15 +70,15 @@ pub struct Page {
     pub feed: u64,
     /// Changes that the page has.
     pub selection: Selection,
-    /// Place of the first change.
+    /// Position of the first change.
     pub from: Position,
-    /// Place after the last change.
+    /// Position after the last change.
     pub end: Position,
     /// Approximate size in bytes. It exceeds [`PAGE_SIZE_MAX`] only if the page has one change.
     pub size: usize,
 }
 
-/// Place among all changes of the store.
+/// Position among all changes of the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// Revision of the change.
@@ -88,18 +88,18 @@ pub struct Position {
 }
 
 impl Position {
-    /// Returns the place of the first change after a revision.
+    /// Returns the position of the first change after a revision.
     pub fn after(revision: u64) -> Self {
         Self { revision: revision.saturating_add(1), offset: 0 }
     }
 
-    /// Returns the place of the next change, if it has the same revision.
+    /// Returns the position of the next change, if it has the same revision.
     #[must_use]
     pub fn next(self) -> Self {
         Self { offset: self.offset + 1, ..self }
     }
 
-    /// Returns the last revision that is wholly before this place.
+    /// Returns the last revision that is wholly before this position.
     pub fn revision_before(self) -> u64 {
         self.revision.saturating_sub(1)
     }

@@ -144,7 +144,7 @@ impl Stage {
         let mut config = ServerConfig::new(NodeConfig::new(node, members), Security::insecure());
         // A few dozen writes then make a leader save its state and purge its log.
         config.node.log = LogRetention { entries: 10, entries_max: 20, ..config.node.log };
-        config.node.host.unsaved_size_max = 1_000;
+        config.node.engine.unsaved_size_max = 1_000;
         let disk = self.disks[&node].open(&runtime);
         let starting = Server::start(runtime.clone(), disk, self.socket(node), config, Arc::new(Literal));
         self.servers.insert(node, self.world.run(runtime.spawn("start", starting)).unwrap().unwrap());

@@ -404,7 +404,7 @@ fn tools_find_the_version_the_status_and_the_members() {
             (&json!("2"), &Value::Null)
         );
         port.put("foo", "1").await;
-        let hash = port.node.hash(RequestContext::port(), None).await.unwrap().unwrap().hash;
+        let hash = port.node.hash(RequestContext::internal(), None).await.unwrap().unwrap().hash;
         for (path, expected) in [("alarm", None), ("defragment", None), ("hash", Some(u64::from(hash)))] {
             let (status, answer) = port.etcd(&format!("/v3/maintenance/{path}"), "{}").await;
             assert_eq!(

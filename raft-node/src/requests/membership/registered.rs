@@ -64,19 +64,19 @@ impl Work {
 
     /// Returns the registration to which a node belongs.
     pub(super) fn registration_of(&self, node: u64) -> Option<Registration> {
-        let (_, _, registry) = self.lifecycle.host.members();
+        let (_, _, registry) = self.lifecycle.engine.members();
         registry.of_node(node).cloned()
     }
 
     /// Returns whether the member that has the id of this node has another node now.
     pub(super) fn was_replaced(&self, node: u64) -> bool {
-        let (_, _, registry) = self.lifecycle.host.members();
+        let (_, _, registry) = self.lifecycle.engine.members();
         registry.members.iter().any(|member| member.id == node && !member.has(node))
     }
 
     /// Returns the unstarted member whose node is expected at `address`.
     pub(super) fn awaited_at(&self, address: &str) -> Option<Registration> {
-        let (_, membership, registry) = self.lifecycle.host.members();
+        let (_, membership, registry) = self.lifecycle.engine.members();
         let mut members = registry.members.into_iter();
         members.find(|member| member.is_unstarted(&membership) && member.addresses().contains(&address))
     }

@@ -34,12 +34,12 @@ impl Proposals {
         let blank = running.call(running.raft.write_blank());
         let blank = self.runtime.timeout_at(deadline, blank).await;
         let term = blank.map_err(|_| NodeRefusal::Deadline)?.map_err(|_| not_leader())?.log_id.leader_id;
-        let body = self.host.read_versions(|rows, _| make(rows)).map_err(|error| {
+        let body = self.engine.read_versions(|rows, _| make(rows)).map_err(|error| {
             if crate::disk::is_out_of_descriptors(&error) || is_repairable(&error) {
                 return NodeRefusal::Busy;
             }
             match error.kind() {
-                io::ErrorKind::InvalidData => self.host.damage().give_up(error),
+                io::ErrorKind::InvalidData => self.engine.damage().give_up(error),
                 _ => self.lifecycle.fail(error),
             }
             NodeRefusal::NotMember

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::capacity::LARGE_SIZE_MIN;
 use crate::lifecycle::Running;
 use crate::requests::batcher::{Batcher, FILLING_TIME_MAX, LOADED_COUNT};
-use crate::state::any_machine::AnyHost;
+use crate::state::any_machine::AnyEngine;
 use crate::types::{Proposal, TypeConfig};
 
 /// Maximum number of entries that wait for the task. They outlast their callers, and would pile up while openraft
@@ -33,10 +33,10 @@ pub(super) struct Entry {
 pub(super) fn batcher(
     runtime: &Runtime,
     running: Weak<OnceLock<Running>>,
-    host: Weak<AnyHost>,
+    engine: Weak<AnyEngine>,
 ) -> Batcher<Entry> {
     Batcher::start(runtime, "entries", ROUNDS_MAX, move |entries| {
-        Box::pin(round(running.clone(), host.clone(), entries))
+        Box::pin(round(running.clone(), engine.clone(), entries))
     })
 }
 
@@ -57,26 +57,26 @@ pub(super) async fn propose(
     result
 }
 
-async fn round(running: Weak<OnceLock<Running>>, host: Weak<AnyHost>, entries: Vec<Entry>) {
-    let Some(host) = host.upgrade() else { return };
+async fn round(running: Weak<OnceLock<Running>>, engine: Weak<AnyEngine>, entries: Vec<Entry>) {
+    let Some(engine) = engine.upgrade() else { return };
     let Some(running) = running.upgrade() else { return };
     let Some(running) = running.get() else { return };
     let is_loaded = entries.len() >= LOADED_COUNT;
     hand_over(running, entries).await;
     // Only a batch that fills needs to know the end of this one, which takes another request to openraft.
     if is_loaded {
-        let _ = running.network.runtime.timeout(FILLING_TIME_MAX, await_applied(&host, running)).await;
+        let _ = running.network.runtime.timeout(FILLING_TIME_MAX, await_applied(&engine, running)).await;
     }
 }
 
 /// Waits until the entries that were handed over are applied. Returns `None` if the node has stopped.
-async fn await_applied(host: &AnyHost, running: &Running) -> Option<()> {
+async fn await_applied(engine: &AnyEngine, running: &Running) -> Option<()> {
     // openraft processes its requests in order, so this one sees these entries.
     let (sender, last) = oneshot::channel();
     let request = running.raft.external_request(move |state| _ = sender.send(state.log_ids.last().copied()));
     running.call(request).await.ok()?;
     let last = last.await.ok()??;
-    host.wait_applied(last.index).await.ok()
+    engine.wait_applied(last.index).await.ok()
 }
 
 async fn hand_over(running: &Running, entries: Vec<Entry>) {

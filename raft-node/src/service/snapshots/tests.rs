@@ -15,9 +15,9 @@ use rpc_core::sim::World;
 use super::*;
 use crate::config::NodeConfig;
 use crate::disk::sim::{SimDisk, SimDiskOptions};
-use crate::host::SnapshotSource;
 use crate::lifecycle::{RaftHandle, raft_config};
 use crate::machine::{ApplyContext, Rows, StateMachine};
+use crate::mvcc::SnapshotSource;
 use crate::network::Network;
 use crate::network::raft_network::Clients;
 use crate::resolver::Literal;
@@ -47,7 +47,7 @@ fn log_id(index: u64) -> LogId {
 
 struct Follower {
     raft: RaftHandle,
-    host: AnyHost,
+    engine: AnyEngine,
 }
 
 impl Follower {
@@ -65,19 +65,19 @@ impl Follower {
                 &disk,
                 Arc::new(Nothing),
                 id,
-                config.host.clone(),
+                config.engine.clone(),
                 MemoryLimits::default(),
                 None,
             )
             .await;
-            let Storage { log, host, .. } = storage.unwrap();
+            let Storage { log, engine, .. } = storage.unwrap();
             let peer = Peer::builder(runtime.clone()).start_insecure(socket).unwrap();
             let timers = config.timers.clone();
             let network =
                 Network::new(runtime, timers, peer, Arc::new(Literal), Arc::default(), log.clone(), None);
             let config = Arc::new(raft_config(&config).unwrap());
-            let raft = Raft::new(id, config, Clients(Arc::new(network)), log, host.clone()).await.unwrap();
-            Self { raft, host }
+            let raft = Raft::new(id, config, Clients(Arc::new(network)), log, engine.clone()).await.unwrap();
+            Self { raft, engine }
         });
         world.run(started).unwrap()
     }
@@ -103,8 +103,8 @@ impl Follower {
     /// Applies the entries up to `last`, and returns a snapshot of them.
     async fn snapshot(&self, last: u64) -> SnapshotOf<TypeConfig, SnapshotSource> {
         self.append(last, Some(last)).await;
-        self.host.wait_applied(last).await.unwrap();
-        let (head, file) = self.host.snapshots.file(Some(last)).await.unwrap();
+        self.engine.wait_applied(last).await.unwrap();
+        let (head, file) = self.engine.snapshots.file(Some(last)).await.unwrap();
         Snapshot { meta: meta_of(&head), snapshot: file.into() }
     }
 }
@@ -140,7 +140,7 @@ fn no_entry_overtakes_a_snapshot_that_arrives_while_an_earlier_one_is_installed(
         }
 
         follower.raft.install_full_snapshot(leader(2), second).await.expect("openraft goes on");
-        assert_eq!(follower.host.applied().index(), Some(20));
+        assert_eq!(follower.engine.applied().index(), Some(20));
     }));
 }
 
@@ -153,8 +153,8 @@ fn a_snapshot_of_entries_that_the_same_leader_has_sent_keeps_the_later_ones() {
         let snapshot = source.snapshot(3).await;
         follower.append(10, None).await;
         follower.raft.install_full_snapshot(leader(1), snapshot).await.expect("openraft goes on");
-        follower.host.wait_applied(3).await.unwrap();
-        assert_eq!(follower.host.applied().index(), Some(3));
+        follower.engine.wait_applied(3).await.unwrap();
+        assert_eq!(follower.engine.applied().index(), Some(3));
 
         let last = Some(log_id(10));
         let commit = AppendEntriesRequest {
@@ -164,6 +164,6 @@ fn a_snapshot_of_entries_that_the_same_leader_has_sent_keeps_the_later_ones() {
             leader_commit: last,
         };
         assert_eq!(follower.raft.append_entries(commit).await.unwrap(), Ok(last));
-        follower.host.wait_applied(10).await.unwrap();
+        follower.engine.wait_applied(10).await.unwrap();
     }));
 }

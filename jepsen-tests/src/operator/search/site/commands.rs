@@ -3,8 +3,8 @@
 use std::io::Cursor;
 
 use kv_server::offline;
-use kv_server_cluster::folder::names::MEMBER;
-use kv_server_cluster::folder::{FolderError, Volume, names};
+use kv_server_cluster::data_dir::names::MEMBER;
+use kv_server_cluster::data_dir::{DataDirError, Volume, names};
 use raft_node::offline::{SnapshotStream, describe_restore};
 
 use super::Site;
@@ -77,12 +77,12 @@ impl Site {
         }
     }
 
-    fn set_aside(&mut self, number: u64) -> Result<(), FolderError> {
+    fn set_aside(&mut self, number: u64) -> Result<(), DataDirError> {
         self.order(number, Keys::new());
         self.machines.get(number).volume.folder().set_aside().map(drop)
     }
 
-    async fn restore(&mut self, act: Act, number: u64) -> Result<(), FolderError> {
+    async fn restore(&mut self, act: Act, number: u64) -> Result<(), DataDirError> {
         let volume = self.machines.get(number).volume;
         let folder = volume.folder();
         folder.announce_restore()?;

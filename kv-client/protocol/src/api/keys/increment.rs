@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::leases::lease::check_ttl;
-use crate::api::{Attach, CommitAnswer, CommitRequest, Denial, KvError, Operation, Terms, Transaction};
+use crate::api::{Attach, CommitAnswer, CommitRequest, Denial, KvError, Operation, Transaction, TxnOptions};
 use crate::into_bytes::IntoBytes;
 
 /// Addition to the number in a key, with optional bounds and a time to live.
@@ -78,9 +78,9 @@ pub struct IncrementRequest {
     /// Name of the write, and its transaction, which may be empty.
     #[serde(rename = "r")]
     pub request: CommitRequest,
-    /// Terms of the transaction.
+    /// Options of the transaction.
     #[serde(rename = "t")]
-    pub terms: Option<Terms>,
+    pub options: Option<TxnOptions>,
     /// Keys, and the numbers to add to them.
     #[serde(rename = "a")]
     pub increments: Vec<(Bytes, i64)>,
@@ -92,18 +92,18 @@ pub struct IncrementWithRequest {
     /// Name of the write, and its transaction, which may be empty.
     #[serde(rename = "r")]
     pub request: CommitRequest,
-    /// Terms of the transaction.
+    /// Options of the transaction.
     #[serde(rename = "t")]
-    pub terms: Option<Terms>,
+    pub options: Option<TxnOptions>,
     /// Increments.
     #[serde(rename = "a")]
     pub increments: Vec<Increment>,
 }
 
 impl From<IncrementRequest> for IncrementWithRequest {
-    fn from(IncrementRequest { request, terms, increments }: IncrementRequest) -> Self {
+    fn from(IncrementRequest { request, options, increments }: IncrementRequest) -> Self {
         let increments = increments.into_iter().map(|(key, by)| Increment::new(key, by)).collect();
-        Self { request, terms, increments }
+        Self { request, options, increments }
     }
 }
 
@@ -148,7 +148,7 @@ impl Increments {
     ///
     /// # Errors
     /// [`KvError::TooManyKeys`], or [`KvError::Denied`] if they contradict themselves or their transaction.
-    pub fn check(&self, transaction: &Transaction, terms: Option<&Terms>) -> Result<(), KvError> {
+    pub fn check(&self, transaction: &Transaction, options: Option<&TxnOptions>) -> Result<(), KvError> {
         let invalid = |reason: &str| KvError::Denied { reason: format!("{}: {reason}", Denial::INCREMENT) };
         if self.0.len() > Self::COUNT_MAX {
             return Err(KvError::TooManyKeys { count: self.0.len() as u64, max: Self::COUNT_MAX as u64 });
@@ -162,7 +162,7 @@ impl Increments {
         if times_differ || transaction.grant_ms.is_some() {
             return Err(invalid("a transaction can have only one time to live"));
         }
-        if terms.is_some() {
+        if options.is_some() {
             return Err(invalid("a time to live cannot be combined with terms"));
         }
         check_ttl(ttl_ms)

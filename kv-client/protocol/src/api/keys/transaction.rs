@@ -7,8 +7,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::api::{
-    Hint, Item, KEY_SIZE_MAX, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, Terms, VALUE_SIZE_MAX,
-    check_key,
+    Hint, Item, KEY_SIZE_MAX, KeyRange, KvError, Limited, TXN_KEYS_MAX, TXN_SIZE_MAX, TxnOptions,
+    VALUE_SIZE_MAX, check_key,
 };
 use crate::into_bytes::IntoBytes;
 
@@ -346,7 +346,7 @@ impl Transaction {
     /// [`KvError::EmptyKey`], [`KvError::TooLarge`], [`KvError::TooManyKeys`], or [`KvError::Denied`] if it
     /// contradicts itself.
     pub fn check(&self) -> Result<(), KvError> {
-        self.check_with(&Terms::default())
+        self.check_with(&TxnOptions::default())
     }
 
     /// Returns the total size of its keys and values in bytes, including those of nested transactions.
@@ -357,32 +357,32 @@ impl Transaction {
         total.size
     }
 
-    /// As [`Transaction::check`], with terms.
+    /// As [`Transaction::check`], with options.
     ///
     /// # Errors
     /// As [`Transaction::check`].
-    pub fn check_with(&self, terms: &Terms) -> Result<(), KvError> {
+    pub fn check_with(&self, options: &TxnOptions) -> Result<(), KvError> {
         let mut total = Total::default();
         total.add(self, 0)?;
-        for (name, keys) in &terms.ranges {
+        for (name, keys) in &options.ranges {
             check_key(name)?;
             keys.check()?;
             total.size += name.len() + size_of(keys);
         }
         let branches = [self.when.len(), steps(&self.then), self.otherwise.as_deref().map_or(0, steps)];
-        let count = branches.into_iter().fold(terms.ranges.len(), usize::max);
+        let count = branches.into_iter().fold(options.ranges.len(), usize::max);
         if count > TXN_KEYS_MAX {
             return Err(KvError::TooManyKeys { count: count as u64, max: TXN_KEYS_MAX as u64 });
         }
         let size_max =
-            if self.is_cas_or_rename() && terms.ranges.is_empty() { CAS_SIZE_MAX } else { TXN_SIZE_MAX };
+            if self.is_cas_or_rename() && options.ranges.is_empty() { CAS_SIZE_MAX } else { TXN_SIZE_MAX };
         if total.size > size_max {
             return Err(KvError::too_large(Limited::Request, total.size, size_max));
         }
         if total.attaches_new && self.grant_ms.is_none() {
             return Err(denied("a key is put with a new lease, but the transaction grants none"));
         }
-        if terms.lease.is_some() && self.grant_ms.is_none() {
+        if options.lease.is_some() && self.grant_ms.is_none() {
             return Err(denied("the id of a lease is chosen, but the transaction grants none"));
         }
         if let Some(ttl_ms) = self.grant_ms {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use kv_backup::{Artifact, ArtifactWriter, Catalogue, Error, Keep, Kind, Notice, Position, Pruned, Pruner};
 use kv_server_machine::record::export;
 use kv_server_node::replica::whole;
-use raft_node::host::Export;
+use raft_node::mvcc::Export;
 use rpc_core::rpc::retry::Backoff;
 
 use super::stream::{
@@ -164,7 +164,7 @@ impl Snapshots<'_> {
     }
 
     /// Completes when a piece cannot be read any more. Uploads of segments would still succeed into a bucket that was
-    /// emptied, or a folder that has lost its mount.
+    /// emptied, or a directory that has lost its mount.
     async fn wait_until_gone(&self, artifact: &Artifact) {
         let Inspector { runtime, archive, .. } = self.shared.inspector;
         loop {

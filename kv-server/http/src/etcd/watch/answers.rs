@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::body::Frame;
 use kv_client::api::KvError;
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use kv_server_node::types::Error;
 use kv_server_node::types::watch::Page;
 use prost::Message;

@@ -8,7 +8,7 @@ use std::future::pending;
 use std::mem;
 
 use futures_util::future::OptionFuture;
-use kv_server_node::port::Subscription;
+use kv_server_node::local::Subscription;
 use rpc_core::runtime::BoxFuture;
 
 use super::watcher::Watcher;

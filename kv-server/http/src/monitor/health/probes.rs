@@ -149,7 +149,7 @@ async fn unread_locally(gateway: &Gateway) -> Option<String> {
         what: Wanted::Count,
         consistency: Consistency::Stale,
     };
-    let context = RequestContext { timeout: READ_TIME_MAX, ..RequestContext::port() };
+    let context = RequestContext { timeout: READ_TIME_MAX, ..RequestContext::internal() };
     match gateway.runtime.timeout(READ_TIME_MAX, gateway.node.read(context, request)).await {
         Ok(read) => read.err().map(|refusal| refusal.to_string()),
         Err(_) => Some(format!("no read was answered within {READ_TIME_MAX:?}")),

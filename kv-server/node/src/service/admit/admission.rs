@@ -1,4 +1,4 @@
-//! Order in which a busy node serves requests, over UDP and from its port.
+//! Order in which a busy node serves requests, over UDP and from its HTTP server.
 //!
 //! Each kind of [`Load`] has a window of bytes in flight, which bounds the work that a new request finds before it: in
 //! the log, and on the threads that serve it. Further requests wait here, where they can still be reordered or refused, in
@@ -151,7 +151,7 @@ impl Admission {
     async fn wait(&self, gate: &Arc<Gate>, size: Option<usize>, applicant: Applicant) -> Option<Turn> {
         let Applicant { client, deadline, is_remote, is_crowded, .. } = applicant;
         let held = self.backlog.add(size.filter(|_| is_remote).unwrap_or(0));
-        // The last places are for clients that have none.
+        // The last slots are for clients that have none.
         if (is_crowded || held.is_excess) && gate.lock().queue.is_waiting(client) {
             return None;
         }

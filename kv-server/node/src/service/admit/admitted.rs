@@ -48,7 +48,7 @@ impl AdmissionState {
         self.requests.read()
     }
 
-    /// Waits until the node has room for more work of a client. Work of the port itself needs no turn.
+    /// Waits until the node has room for more work of a client. Work of the HTTP server itself needs no turn.
     pub(in crate::service) async fn take_turn(
         &self,
         running: &Running,
@@ -57,7 +57,7 @@ impl AdmissionState {
         load: Load,
         deadline: Instant,
     ) -> Result<Option<Turn>, KvError> {
-        if matches!(origin, Origin::Port { context, .. } if context.address.is_none()) {
+        if matches!(origin, Origin::Local { context, .. } if context.address.is_none()) {
             return Ok(None);
         }
         let applicant = Applicant {
@@ -121,7 +121,7 @@ impl Service {
         {
             decided = Err(error.into());
         }
-        // The port repeats its writes, and counts their failures at the end.
+        // The HTTP server repeats its writes, and counts their failures at the end.
         let is_remote_write = matches!(origin, Origin::Call(_)) && WRITES.contains(&method);
         let (running, access) = match decided {
             Ok(authorized) => authorized,
@@ -204,7 +204,7 @@ impl Service {
     pub(crate) async fn login(&self, origin: Origin<'_>, operation: &Operation<'_>) -> Result<Login, Error> {
         let ctx = match origin {
             Origin::Call(ctx) => ctx,
-            Origin::Port { context, .. } => return Ok(context.login.clone()),
+            Origin::Local { context, .. } => return Ok(context.login.clone()),
         };
         // etcd's API has no such request, so a cluster that runs as etcd takes it here.
         if !matches!(operation, Operation::Follow { .. }) {

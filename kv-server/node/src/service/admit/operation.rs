@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Terms, Transaction,
-    TtlEventsRequest, WaitRequest, WriteOp, check_key,
+    AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Transaction,
+    TtlEventsRequest, TxnOptions, WaitRequest, WriteOp, check_key,
 };
 use kv_server_machine as machine;
 use kv_server_machine::rights::Needs;
@@ -33,7 +33,7 @@ pub enum Operation<'a> {
     Changes(&'a KeyRange),
     /// Call of a wait set, which checks the rights for each range itself.
     Wait(&'a WaitRequest),
-    Commit(&'a Transaction, Option<&'a Terms>),
+    Commit(&'a Transaction, Option<&'a TxnOptions>),
     /// Transaction with etcd's semantics that only reads.
     ReadTxn(&'a Txn),
     /// Any other transaction with etcd's semantics.
@@ -260,7 +260,7 @@ impl Operation<'_> {
     pub(crate) fn needs(&self, has_sessions: bool, level: u8) -> Needs {
         match self {
             Self::Write(op) => Needs::of_write(op),
-            Self::Commit(transaction, terms) => Needs::of_transaction(transaction, *terms, level),
+            Self::Commit(transaction, options) => Needs::of_transaction(transaction, *options, level),
             Self::ReadTxn(txn) | Self::WriteTxn(txn) => Needs::of_txn(txn),
             Self::Get(key) | Self::Versions(key) => {
                 Needs::read(KeyRange::of_key(Bytes::copy_from_slice(key)))
@@ -305,11 +305,11 @@ impl Operation<'_> {
             Self::Wait(request) => request.check(),
             Self::TtlEvents(request) => request.check(),
             Self::Commit(transaction, None) => transaction.check(),
-            Self::Commit(transaction, Some(terms)) => transaction.check_with(terms),
+            Self::Commit(transaction, Some(options)) => transaction.check_with(options),
             Self::Get(key) | Self::Versions(key) => check_key(key),
             Self::Range(keys) | Self::Watch(keys) | Self::Read(keys) | Self::Changes(keys) => keys.check(),
             Self::AuthChange(change) => return check_names(change),
-            // The port has checked them against its settings.
+            // The HTTP server has checked them against its settings.
             Self::ReadTxn(_) | Self::WriteTxn(_) => Ok(()),
             Self::OpenSession
             | Self::CloseSession

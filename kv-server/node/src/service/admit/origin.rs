@@ -15,8 +15,8 @@ use crate::types::{Error, RequestContext};
 pub enum Origin<'a> {
     /// Call over UDP.
     Call(&'a Ctx),
-    /// Client of the port, which waits until `deadline`.
-    Port {
+    /// Client of the HTTP server, which waits until `deadline`.
+    Local {
         /// Its client.
         context: &'a RequestContext,
         /// End of that client's time.
@@ -29,7 +29,7 @@ impl Origin<'_> {
     pub(crate) fn deadline(self) -> Instant {
         match self {
             Self::Call(ctx) => ctx.deadline,
-            Self::Port { deadline, .. } => deadline,
+            Self::Local { deadline, .. } => deadline,
         }
     }
 
@@ -37,7 +37,7 @@ impl Origin<'_> {
     pub(crate) fn address(self) -> SocketAddr {
         match self {
             Self::Call(ctx) => ctx.address,
-            Self::Port { context, .. } => context.address.unwrap_or(PORT_ITSELF),
+            Self::Local { context, .. } => context.address.unwrap_or(PORT_ITSELF),
         }
     }
 
@@ -62,7 +62,7 @@ impl<'a> From<&'a Ctx> for Origin<'a> {
     }
 }
 
-/// Source of the id of a write. It is asked after the admission, so that the port's writes that wait there hold no
+/// Source of the id of a write. It is asked after the admission, so that the HTTP server's writes that wait there hold no
 /// place in a session.
 pub(crate) trait WriteIdSource: Sync {
     /// Returns the id for an attempt that begins now.
@@ -75,5 +75,5 @@ impl WriteIdSource for WriteId {
     }
 }
 
-/// Address in logs for work of the port itself, which has no connection.
+/// Address in logs for work of the HTTP server itself, which has no connection.
 const PORT_ITSELF: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

@@ -50,9 +50,9 @@ impl Answer<'_> {
 /// Requests since the start.
 #[derive(Default)]
 pub(crate) struct Requests {
-    /// Each attempt of the port is a request here.
+    /// Each attempt of the HTTP server is a request here.
     counted: Mutex<Counted>,
-    /// Writes that have failed. Each counts once, however often the port has repeated it.
+    /// Writes that have failed. Each counts once, however often the HTTP server has repeated it.
     pub(crate) failed_writes: AtomicU64,
 }
 

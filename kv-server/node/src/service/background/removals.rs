@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use kv_client_protocol::api::Standby;
-use kv_server_machine::{KvMachine, follow, lease};
+use kv_server_machine::{KvMachine, lease, standby};
 use raft_node::Node;
-use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;
+use raft_node::mvcc::{Pin, PinError};
 use rpc_core::runtime::Runtime;
 
 use crate::audit::{AuditLog, Record, Removal, RemovedKey};
@@ -104,7 +104,7 @@ impl Reporter {
     async fn catch_up(&mut self) {
         let newest = self.node.pin();
         // The audit log of a standby's source has its changes.
-        let is_standby = self.node.look(|rows, _| follow::standby(rows)) == Some(Standby::Follows);
+        let is_standby = self.node.look(|rows, _| standby::role(rows)) == Some(Standby::Follows);
         if !is_standby && self.report_until(newest.revision()).await.is_err() {
             // The node has installed a snapshot, or the log is too slow.
             self.report_gap(newest.revision()).await;

@@ -12,8 +12,8 @@ use kv_client_protocol::api::{
 use kv_client_requests::survey;
 use kv_server_machine::{KvMachine, compaction};
 use raft_node::backup::Backup;
-use raft_node::host::HistoryUse;
 use raft_node::machine::StateMachine;
+use raft_node::mvcc::HistoryUse;
 use raft_node::spans::Span;
 use raft_node::status::{LogPosition, MemberStatus};
 use rpc_core::driver::usage::Usage;

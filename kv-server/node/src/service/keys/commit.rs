@@ -41,7 +41,7 @@ pub(crate) struct Committed {
 impl NativeTxn {
     /// Checks that the increments fit the rest of the transaction.
     pub(crate) fn new(mut commit: Commit) -> Result<Self, Error> {
-        commit.increments.check(&commit.transaction, commit.terms.as_ref())?;
+        commit.increments.check(&commit.transaction, commit.options.as_ref())?;
         if let Some(ttl_ms) = commit.increments.ttl_ms() {
             // The state machine grants this lease only if an increment creates its key.
             commit.transaction.grant_ms = Some(ttl_ms);
@@ -75,7 +75,7 @@ impl Write for NativeTxn {
     type Reply = Settled;
 
     fn operation(&self) -> Operation<'_> {
-        Operation::Commit(self.checked(), self.commit.terms.as_ref())
+        Operation::Commit(self.checked(), self.commit.options.as_ref())
     }
 
     fn proposed(&self) -> Proposed<'_> {
@@ -86,8 +86,8 @@ impl Write for NativeTxn {
         let WriteContext { space, id, ref sender, deadline } = *context;
         let attempt = proposal::Attempt::new(id, &self.commit.digested())?;
         let mut commit = self.commit.clone();
-        if commit.is_bound && commit.terms.is_none() && commit.transaction.grant_ms.is_some() {
-            commit.terms = Some(bound_leases::terms(space.runtime, &space.running.node)?);
+        if commit.is_bound && commit.options.is_none() && commit.transaction.grant_ms.is_some() {
+            commit.options = Some(bound_leases::options(space.runtime, &space.running.node)?);
         }
         wait_until_moved(space.runtime, space.running, &commit, deadline).await?;
 

@@ -9,8 +9,8 @@ use flate2::Crc;
 use kv_client_protocol::api::KvError;
 use kv_server_machine::keys::Found;
 use kv_server_machine::{compaction, keys};
-use raft_node::host::{Compacted, PinError};
 use raft_node::machine::{Version, VersionsRead};
+use raft_node::mvcc::{Compacted, PinError};
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::{Instant, Runtime};
 
@@ -58,7 +58,7 @@ pub(in crate::service) async fn hash(
     crc.update(b"keys");
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let origin = Origin::Port { context, deadline: runtime.now() + context.timeout };
+        let origin = Origin::Local { context, deadline: runtime.now() + context.timeout };
         let deadline = answer_by(runtime.now(), origin.deadline());
         let mut turn = admission.take_turn(running, origin, &context.login, Load::Range, deadline).await?;
         let page = node.load_pinned(&pin, |rows| read_page(rows, revision, &from)).await.map_err(lost)?;

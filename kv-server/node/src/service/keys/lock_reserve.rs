@@ -15,9 +15,9 @@ use crate::service::Running;
 const RESERVE_COUNT: usize = 4_096;
 /// Maximum size in bytes of the key and the value of such a candidate.
 const CANDIDATE_SIZE_MAX: u64 = 1_024;
-/// Time for which a candidate keeps its place without a key, because its write may be in flight.
+/// Time for which a candidate keeps its slot without a key, because its write may be in flight.
 const FLIGHT_TIME: Duration = Duration::from_secs(5);
-/// Minimum time between two searches for free places.
+/// Minimum time between two searches for free slots.
 const SWEEP_PAUSE: Duration = Duration::from_secs(1);
 
 /// Reserve of a full index. It counts keys, not the size of the index, which overwrites and writes in flight also raise.
@@ -32,7 +32,7 @@ struct Reserved {
 }
 
 impl LockReserve {
-    /// Gives a place to each new key of a write, if all of them are candidates and fit.
+    /// Gives a slot to each new key of a write, if all of them are candidates and fit.
     pub(super) fn admit(&self, running: &Running, branches: &[Effects], now: Instant) -> bool {
         let mut new = Vec::new();
         for (key, effect) in branches.iter().flatten().filter(|(_, effect)| effect.before.is_none()) {

@@ -14,7 +14,7 @@ use kv_client_protocol::api::{
 use kv_server_machine::keys::{Found, PLAIN_SIZE_FULL};
 use kv_server_machine::lease::EXPIRY_WRITER;
 use kv_server_machine::txn::is_one_key;
-use kv_server_machine::{compaction, follow, keys, row_key};
+use kv_server_machine::{compaction, keys, row_key, standby};
 use raft_node::machine::{VersionsRead, Written};
 use raft_node::outcome::{self, Consistency, Read};
 use rpc_core::runtime::Instant;
@@ -35,7 +35,7 @@ impl Running {
         read: impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync,
     ) -> Result<Read<T>, KvError> {
         let unless_standby =
-            |rows: &dyn VersionsRead| follow::standby(rows).is_none().then(|| read(rows)).transpose();
+            |rows: &dyn VersionsRead| standby::role(rows).is_none().then(|| read(rows)).transpose();
         let found = self.node.load_versions(consistency, deadline, unless_standby).await;
         let Read { value, revision, age } = found.map_err(|error| refusal::of_read(error, &self.node))?;
         match value {
@@ -124,7 +124,7 @@ pub(crate) async fn read(
         return Ok(ReadReply { items, count, next: None, revision, cluster, age: age(of), leader });
     }
     // An earlier state does not change, but this node may not know yet that it is compacted. A standby has no compactions.
-    let is_settled = at.is_some() && running.node.look(|rows, _| follow::standby(rows).is_some());
+    let is_settled = at.is_some() && running.node.look(|rows, _| standby::role(rows).is_some());
     let consistency = if is_settled { Consistency::Stale } else { consistency.into() };
     let page = |rows: &dyn VersionsRead| {
         let span = rows.span();

@@ -8,8 +8,8 @@ use kv_client_protocol::api::{
     KeyRange, KvError, Login, QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse,
 };
 use kv_server_machine::{keys, row_key};
-use raft_node::host::RowSpace;
 use raft_node::machine::VersionsRead;
+use raft_node::mvcc::RowSpace;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
 

@@ -15,7 +15,7 @@ pub(in crate::service) fn page(
 ) -> io::Result<LeaseKeysReply> {
     let mut reply = LeaseKeysReply::default();
     reply.exists = lease::find(rows, lease)?.is_some();
-    // The keys share one allocation, because the port holds a million of them for one answer.
+    // The keys share one allocation, because the HTTP server holds a million of them for one answer.
     let mut joined = BytesMut::new();
     let mut sizes = Vec::new();
     lease::each_key(rows, lease, &[after, &[0][..]].concat(), |key| {

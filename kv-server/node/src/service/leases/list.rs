@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
-use kv_server_machine::{CHANGED_KEYS_MAX, follow, lease};
+use kv_server_machine::{CHANGED_KEYS_MAX, lease, standby};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Read;
 use rpc_core::runtime::Instant;
@@ -39,7 +39,7 @@ fn describe(rows: &dyn VersionsRead, lease: u64, found: lease::Lease, with_keys:
             if keys.len() < CHANGED_KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
-    let left_ms = match follow::standby(rows) {
+    let left_ms = match standby::role(rows) {
         // Its time begins with the switch.
         Some(_) => found.ttl_ms,
         None => found.end_since_ms(rows.restored_ms()).saturating_sub(rows.clock_ms()),

@@ -6,7 +6,7 @@ use kv_client_protocol::api::{
     At, ChangeId, KeyRange, KvError, Login, TtlEvent, TtlEventsReply, TtlEventsRequest,
 };
 use kv_server_machine::lease::EXPIRY_WRITER;
-use kv_server_machine::{compaction, follow, row_key};
+use kv_server_machine::{compaction, row_key, standby};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Consistency;
 use rpc_core::runtime::Instant;
@@ -63,7 +63,7 @@ fn event(rows: &dyn VersionsRead, change: &ChangeId) -> io::Result<TtlEvent> {
     }
 
     // A standby receives the expiries of its source as deletes.
-    if follow::standby(rows).is_some() {
+    if standby::role(rows).is_some() {
         return Ok(TtlEvent::Unknown);
     }
     let has_expired = rows.version_written(&row, &version)?.writer == EXPIRY_WRITER;

@@ -6,7 +6,7 @@ use kv_client_protocol::api::{
     SnapshotOffer, SnapshotPart,
 };
 use kv_server_machine::alarms::Raised;
-use raft_node::host::Export;
+use raft_node::mvcc::Export;
 use rpc_core::rpc::Ctx;
 
 use crate::audit::AdminAction;

@@ -6,7 +6,7 @@ use kv_client_protocol::api::{
     IncrementRequest, IncrementWithRequest, Increments, KeyRange, Kv, KvError, LeaseKeysReply,
     LeaseKeysRequest, LeasesReply, LeasesRequest, OpenRequest, Opened, PartReply, PartRequest, RangeReply,
     RangeRequest, ReadReply, ReadRequest, RenewRequest, Renewed, ResolveRequest, Resolved, SpaceReply,
-    SpaceRequest, Terms, TtlEventsReply, TtlEventsRequest, VersionsReply, VersionsRequest, WaitReply,
+    SpaceRequest, TtlEventsReply, TtlEventsRequest, TxnOptions, VersionsReply, VersionsRequest, WaitReply,
     WaitRequest, WatchReply, WatchRequest, WriteAnswer, WriteRequest,
 };
 use kv_server_machine::native_txn::Commit;
@@ -49,12 +49,12 @@ impl Kv for Service {
     }
 
     async fn commit_with(&self, ctx: Ctx, request: CommitWithRequest) -> Result<CommitAnswer, KvError> {
-        Ok(self.commit_call(&ctx, request.request, Some(request.terms), Vec::new()).await?.answer)
+        Ok(self.commit_call(&ctx, request.request, Some(request.options), Vec::new()).await?.answer)
     }
 
     async fn increment(&self, ctx: Ctx, request: IncrementRequest) -> Result<IncrementAnswer, KvError> {
-        let IncrementWithRequest { request, terms, increments } = request.into();
-        self.commit_call(&ctx, request, terms, increments).await
+        let IncrementWithRequest { request, options, increments } = request.into();
+        self.commit_call(&ctx, request, options, increments).await
     }
 
     async fn increment_with(
@@ -62,7 +62,7 @@ impl Kv for Service {
         ctx: Ctx,
         request: IncrementWithRequest,
     ) -> Result<IncrementAnswer, KvError> {
-        self.commit_call(&ctx, request.request, request.terms, request.increments).await
+        self.commit_call(&ctx, request.request, request.options, request.increments).await
     }
 
     async fn resolve(&self, ctx: Ctx, request: ResolveRequest) -> Result<Resolved, KvError> {
@@ -154,13 +154,13 @@ impl Service {
         &self,
         ctx: &Ctx,
         request: CommitRequest,
-        terms: Option<Terms>,
+        options: Option<TxnOptions>,
         increments: Vec<Increment>,
     ) -> Result<IncrementAnswer, KvError> {
         let is_bound = ctx.meta.as_ref().is_some_and(|meta| meta.extra.contains_key(&BOUND_LEASE));
         let CommitRequest { cluster, session, sequence, floor, transaction } = request;
         let id = WriteId { cluster, session, sequence, floor };
-        let commit = Commit { transaction, terms, is_bound, increments: Increments(increments) };
+        let commit = Commit { transaction, options, is_bound, increments: Increments(increments) };
         let mut settled = self.write_for(ctx.into(), &id, NativeTxn::new(commit)?).await?;
         let values = settled.take_values();
         let leader = self.running.get().and_then(Running::other_leader);
@@ -186,8 +186,8 @@ impl Service {
                         .serve(deadline, || read_aside(&self.workers, Load::of_read(&request.keys), read()))
                         .await
                 }
-                // The port has its own limit for the answers that it is sending.
-                Origin::Port { .. } => read().await,
+                // The HTTP server has its own limit for the answers that it is sending.
+                Origin::Local { .. } => read().await,
             }
         };
         admitted.serve_as(work, requests::read).await
@@ -230,7 +230,7 @@ impl Service {
         context: &RequestContext,
         revision: Option<u64>,
     ) -> Result<Option<KeysHash>, Error> {
-        let origin = Origin::Port { context, deadline: self.runtime.now() + context.timeout };
+        let origin = Origin::Local { context, deadline: self.runtime.now() + context.timeout };
         let mut admitted = self.admit(origin, Operation::Operate).await?;
         drop(admitted.permit.take());
         let (running, deadline) = (admitted.running, admitted.deadline);

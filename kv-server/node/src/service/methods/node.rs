@@ -89,7 +89,7 @@ impl KvNode for Service {
 }
 
 impl Service {
-    /// Checks that a client of the port may make the requests of operators.
+    /// Checks that a client of the HTTP server may make the requests of operators.
     pub(crate) async fn check_operator(&self, origin: Origin<'_>) -> Result<(), Error> {
         self.admit(origin, Operation::Operate).await.map(drop)
     }

@@ -10,7 +10,7 @@ use kv_client_protocol::api::{
 };
 use kv_server_machine::auth::{AuthCommand, Settings, User};
 use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
-use kv_server_machine::{auth, follow};
+use kv_server_machine::{auth, standby};
 use raft_node::command::{Record, Verdict};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::{Consistency, Read};
@@ -92,7 +92,7 @@ impl Logins<'_> {
         // Of many logins at once, only those that have computed the hash replace it.
         let needs_rehash = checked == Checked::Right
             && !is_alone
-            && running.node.look(|rows, _| follow::standby(rows).is_none())
+            && running.node.look(|rows, _| standby::role(rows).is_none())
             && stored.is_some_and(|stored| passwords::needs_rehash(&password, stored));
         let failure = || if is_alone { Error::from(KvError::NoQuorum) } else { AuthError::Failed.into() };
         let user = user.filter(|_| checked != Checked::Wrong).ok_or_else(failure)?;

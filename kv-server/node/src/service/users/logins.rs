@@ -194,5 +194,5 @@ fn meaning(
     Ok(Meaning::Valid { claim, is_due: ttl.is_due(end_s, wall_ms) })
 }
 
-/// Maximum time for which a client of the port waits until the node has caught up. It is enough for an election.
+/// Maximum time for which a client of the HTTP server waits until the node has caught up. It is enough for an election.
 const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(3);

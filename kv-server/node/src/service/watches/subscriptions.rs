@@ -23,8 +23,8 @@ use std::time::Duration;
 
 use kv_client_protocol::api::{Caller, KeyRange, Login, Standby};
 use kv_server_machine::rights::Needs;
-use kv_server_machine::{compaction, follow, rights};
-use raft_node::host::{Compacted, Pin};
+use kv_server_machine::{compaction, rights, standby};
+use raft_node::mvcc::{Compacted, Pin};
 use rpc_core::runtime::BoxFuture;
 
 use self::coalescing::Coalescing;
@@ -61,7 +61,7 @@ struct Reported {
     /// Source of its pages.
     source: Source,
     wanted: Wanted,
-    /// Place at which its watch continues.
+    /// Position at which its watch continues.
     next: Position,
 }
 
@@ -100,7 +100,7 @@ impl Subscriber {
         Ok(self.register(id, &watch.keys, watch.selection, start))
     }
 
-    /// Adds a watch from a place on. Its client relies on each previous value that it has selected.
+    /// Adds a watch from a position on. Its client relies on each previous value that it has selected.
     pub(crate) fn add_from(
         &mut self,
         id: i64,
@@ -125,7 +125,7 @@ impl Subscriber {
         Ok(())
     }
 
-    /// Registers a watch that begins at a pinned place, or else now. Returns the present revision.
+    /// Registers a watch that begins at a pinned position, or else now. Returns the present revision.
     fn register(
         &self,
         id: i64,
@@ -168,23 +168,23 @@ impl Subscriber {
         self.hub.note_removal();
     }
 
-    /// As [`crate::port::Subscription::progress_of`].
+    /// As [`crate::local::Subscription::progress_of`].
     pub(crate) fn progress_of(&self, id: i64) -> Option<u64> {
         self.hub.registry().progress_of(WatchId { stream: self.stream, id })
     }
 
-    /// Returns the place before which a watch has reported everything.
+    /// Returns the position before which a watch has reported everything.
     pub(crate) fn position_of(&self, id: i64) -> Position {
         self.hub.registry().position_of(WatchId { stream: self.stream, id })
     }
 
-    /// As [`crate::port::Subscription::request_progress`].
+    /// As [`crate::local::Subscription::request_progress`].
     pub(crate) fn request_progress(&mut self) -> bool {
         let revision = self.revision();
         self.hub.registry().request_progress(self.stream, revision)
     }
 
-    /// As [`crate::port::Subscription::poll_update`].
+    /// As [`crate::local::Subscription::poll_update`].
     pub(crate) fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Update> {
         self.reported = None;
         // The timer starts only if a change comes too early, so a lone change wakes the stream once.
@@ -260,7 +260,7 @@ impl Subscriber {
         Ok(Some(Update::Changes { id: turn.id, revision: plan.next.revision_before(), pages: plan.pages }))
     }
 
-    /// As [`crate::port::Subscription::take_alike`].
+    /// As [`crate::local::Subscription::take_alike`].
     pub(crate) fn take_alike(&mut self, count_max: usize) -> Vec<i64> {
         let Some(Reported { source, wanted, next }) = &self.reported else { return Vec::new() };
         let ids = self.hub.registry().next_alike(self.stream, &source.feed, *wanted, count_max);
@@ -283,7 +283,7 @@ impl Subscriber {
 
     /// Checks that the changes have not moved to another cluster, where the client must continue.
     fn check_fence(&self) -> Result<(), Error> {
-        match self.hub.node.look(|rows, _| follow::standby(rows)) {
+        match self.hub.node.look(|rows, _| standby::role(rows)) {
             Some(Standby::Fenced) => Err(fenced().into()),
             Some(Standby::Follows) | None => Ok(()),
         }

@@ -89,9 +89,9 @@ impl<'a> Watches<'a> {
         }
     }
 
-    /// Returns a stream without watches for a client of the port.
+    /// Returns a stream without watches for a client of the HTTP server.
     pub(crate) fn subscriber(self, context: &RequestContext) -> Subscriber {
-        let origin = Origin::Port { context, deadline: self.runtime.now() };
+        let origin = Origin::Local { context, deadline: self.runtime.now() };
         let client = self.running.client(origin, &context.login);
         let sender = Sender::new(Some(&context.login), origin.client_address());
         Subscriber::new(Arc::clone(self.hub()), client, sender, context.login.clone())

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
-use raft_node::host::WATCHES_MAX;
+use raft_node::mvcc::WATCHES_MAX;
 
 use crate::replica::memory_budget::{ClientCharge, MemoryBudget};
 use crate::service::admit::admission::Client;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Time between two looks for stalled connections. If the port's own thread was busy for long, that counts as one
+/// Time between two looks for stalled connections. If the HTTP server's own thread was busy for long, that counts as one
 /// interval, and not against the client.
 pub const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 

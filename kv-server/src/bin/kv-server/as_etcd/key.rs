@@ -4,7 +4,7 @@ use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use kv_server_cluster::folder::names::CLUSTER_KEY;
+use kv_server_cluster::data_dir::names::CLUSTER_KEY;
 use rpc_core::driver::text_file::is_private;
 
 use super::given::Given;

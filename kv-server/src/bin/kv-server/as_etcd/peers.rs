@@ -11,7 +11,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, bail};
 use kv_etcd_file::folder::Member;
-use kv_server_cluster::folder::EtcdMembership;
+use kv_server_cluster::data_dir::EtcdMembership;
 use ring::digest::{SHA256, digest};
 
 use super::given::Given;

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use kv_client::shell;
 use kv_http::Tls;
-use kv_server_cluster::folder;
-use kv_server_cluster::folder::names::WAL;
-use kv_server_cluster::folder::real::Directory;
-use kv_server_cluster::folder::{DataFolder, EtcdMembership, Orders, Step};
+use kv_server_cluster::data_dir;
+use kv_server_cluster::data_dir::names::WAL;
+use kv_server_cluster::data_dir::real::Directory;
+use kv_server_cluster::data_dir::{DataDir, EtcdMembership, Orders, Step};
 use tracing_subscriber::filter::LevelFilter;
 
 use super::given::{Given, Variables};
@@ -39,7 +39,7 @@ pub(super) struct Plan {
     /// Sentences for the log.
     pub(super) warnings: Vec<String>,
     /// Decision about the data folder.
-    pub(super) folder: folder::Plan,
+    pub(super) folder: data_dir::Plan,
     /// Set for [`Step::TakeOver`].
     pub(super) takeover: Option<Takeover>,
     pub(super) files: FolderFiles,
@@ -66,7 +66,7 @@ impl Plan {
             rebuild: false,
             force: run::force(given.is_on("force-new-cluster")?),
         };
-        let folder = DataFolder::new(Directory { path: data.clone(), wal: wal.clone() });
+        let folder = DataDir::new(Directory { path: data.clone(), wal: wal.clone() });
         let folder = folder.plan(orders, &output::tell).map_err(|error| data_folder::failed(&data, error))?;
         let listed = peers::listed_urls(given)?;
         let takeover =

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use kv_client::shell;
 use kv_http::peers::{PeerConfig, PeerTrust, Plain};
 use kv_http::{ClientAuthorities, Restrictions};
-use kv_server_cluster::folder::Volume;
-use kv_server_cluster::folder::names::PLAIN_PEERS;
-use kv_server_cluster::folder::real::Directory;
+use kv_server_cluster::data_dir::Volume;
+use kv_server_cluster::data_dir::names::PLAIN_PEERS;
+use kv_server_cluster::data_dir::real::Directory;
 
 use super::given::Given;
 use super::peers::Peers;

@@ -4,9 +4,9 @@ use std::io;
 use std::path::Path;
 
 use kv_http::Tls;
-use kv_server_cluster::folder::Volume;
-use kv_server_cluster::folder::names::{SELF_SIGNED_CERTIFICATE, SELF_SIGNED_KEY};
-use kv_server_cluster::folder::real::Directory;
+use kv_server_cluster::data_dir::Volume;
+use kv_server_cluster::data_dir::names::{SELF_SIGNED_CERTIFICATE, SELF_SIGNED_KEY};
+use kv_server_cluster::data_dir::real::Directory;
 
 use crate::credentials::certificate::Files;
 use crate::credentials::text_file::Content;

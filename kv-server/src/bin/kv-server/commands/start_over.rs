@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use kv_server_cluster::folder::{DataFolder, FolderError, Occupant};
+use kv_server_cluster::data_dir::{DataDir, DataDirError, Occupant};
 use rpc_core::runtime::Runtime;
 
 use crate::node::data_folder;
@@ -59,7 +59,7 @@ enum Outcome {
 }
 
 /// Renews the order, which a node keeps only for a moment, until the node has a cluster or the time is up.
-async fn keep_ordering(runtime: &Runtime, folder: &DataFolder) -> Result<Outcome, FolderError> {
+async fn keep_ordering(runtime: &Runtime, folder: &DataDir) -> Result<Outcome, DataDirError> {
     let started = runtime.now();
     let mut is_ordered = false;
     let mut is_taken = false;

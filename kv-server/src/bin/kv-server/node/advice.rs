@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures_util::future::OptionFuture;
 use kv_client::SystemNames;
 use kv_client::shell::{command_line, quote};
-use kv_server_cluster::folder::names::MEMBER;
+use kv_server_cluster::data_dir::names::MEMBER;
 use kv_server_cluster::startup::{Advice, Notice, Surroundings};
 use raft_node::startup::{Absent, Obstacle};
 use rpc_core::driver::DatagramSocket;

@@ -1,18 +1,18 @@
-//! The data folder at a path, and the sentences for its refusals. `kv_server_cluster::folder` makes all decisions.
+//! The data folder at a path, and the sentences for its refusals. `kv_server_cluster::data_dir` makes all decisions.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_client::shell;
-use kv_server_cluster::folder::names::{DATABASE, MARK, MARK_RECORD, MEMBER};
-use kv_server_cluster::folder::real::Directory;
-use kv_server_cluster::folder::{DataFolder, FolderError, Orders, Refusal};
+use kv_server_cluster::data_dir::names::{DATABASE, MARK, MARK_RECORD, MEMBER};
+use kv_server_cluster::data_dir::real::Directory;
+use kv_server_cluster::data_dir::{DataDir, DataDirError, Orders, Refusal};
 
 use crate::config::RunConfig;
 use crate::process::exit::Exit;
 
-pub(crate) fn at(data: &Path) -> DataFolder {
-    DataFolder::new(Directory::at(data))
+pub(crate) fn at(data: &Path) -> DataDir {
+    DataDir::new(Directory::at(data))
 }
 
 /// Returns the orders in the settings of `kv-server run`.
@@ -29,12 +29,12 @@ pub(crate) fn refuse_etcd(data: &Path) -> Result<(), Exit> {
 }
 
 /// Converts an error of the folder `data`.
-pub(crate) fn failed(data: &Path, error: FolderError) -> Exit {
+pub(crate) fn failed(data: &Path, error: DataDirError) -> Exit {
     failed_for(data, "--id N --members LIST", error)
 }
 
 /// As [`failed`], with commands for this node.
-pub(crate) fn start_failed(config: &RunConfig, error: FolderError) -> Exit {
+pub(crate) fn start_failed(config: &RunConfig, error: DataDirError) -> Exit {
     let node = &config.server.node;
     let members: Vec<String> = node.members.iter().map(|(id, address)| format!("{id}={address}")).collect();
     failed_for(
@@ -44,15 +44,15 @@ pub(crate) fn start_failed(config: &RunConfig, error: FolderError) -> Exit {
     )
 }
 
-fn failed_for(data: &Path, node_flags: &str, error: FolderError) -> Exit {
+fn failed_for(data: &Path, node_flags: &str, error: DataDirError) -> Exit {
     let folder = data.to_owned();
     match error {
-        FolderError::Refused(refusal) => {
+        DataDirError::Refused(refusal) => {
             Exit::Folder { folder, error: io::Error::other(text(data, node_flags, &refusal)) }
         }
-        FolderError::File(error) => Exit::Folder { folder, error },
-        FolderError::Open(error) => Exit::Disk(error),
-        FolderError::Storage(error) => Exit::Start { folder, error },
+        DataDirError::File(error) => Exit::Folder { folder, error },
+        DataDirError::Open(error) => Exit::Disk(error),
+        DataDirError::Storage(error) => Exit::Start { folder, error },
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 use kv_client::{Client, SystemNames};
 use kv_http::{Address, UnixAddress};
 use kv_server::server::{LocalServer, Process, Server};
-use kv_server_cluster::folder::real::usage;
+use kv_server_cluster::data_dir::real::usage;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::endpoint;
 use rpc_core::peer::Peer;

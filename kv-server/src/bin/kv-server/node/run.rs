@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use kv_server::memory::Shares;
 use kv_server::server::{Server, ServerConfig, ServiceConfig, TokenTtl};
-use kv_server_cluster::folder::{Force, Plan, Standing};
+use kv_server_cluster::data_dir::{Force, Plan, Standing};
 use kv_server_cluster::startup::{AfterDamage, End, Evidence, StartupConfig};
 use raft_node::disk::real::OpenError;
 use raft_node::disk::{self, Disk};
@@ -188,7 +188,7 @@ async fn run_node(
         runtime: runtime.clone(),
         surroundings: console.clone(),
         server,
-        folder: data_folder::at(&data),
+        data_dir: data_folder::at(&data),
         evidence: evidence_dir.map(|directory| Evidence::new(&directory, id, &data)),
         standing,
         replace_lost,
@@ -260,7 +260,7 @@ async fn run_node(
     if let Some(file) = audit_file {
         file.flush().await;
     }
-    startup.mark_folder();
+    startup.mark_data_dir();
     tracing::info!(node_id = id, "stopped");
     Ok(())
 }

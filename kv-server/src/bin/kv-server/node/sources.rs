@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use kv_client::api::SourceConfig;
-use kv_server_cluster::follow::Outside;
-use kv_server_cluster::follow::source::{Pair, Source};
+use kv_server_cluster::standby::Outside;
+use kv_server_cluster::standby::source::{Pair, Source};
 use rpc_core::driver::DatagramSocket;
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::runtime::Runtime;

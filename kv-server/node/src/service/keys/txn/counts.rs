@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use kv_client_protocol::api::KeyRange;
-use kv_server_machine::follow::Relations;
+use kv_server_machine::standby::Relations;
 use kv_server_machine::{keys, rows_of};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::machine::VersionsRead;

@@ -11,8 +11,8 @@ use kv_server_machine::etcd_txn::compare;
 use kv_server_machine::txn::{Checked, Compare, Op, Target, Txn};
 use kv_server_machine::walk::{Effort, Visited, Walked};
 use raft_node::Node;
-use raft_node::host::{Pin, PinError};
 use raft_node::machine::{Version, VersionsRead};
+use raft_node::mvcc::{Pin, PinError};
 
 use super::counts::Counts;
 use super::view::View;

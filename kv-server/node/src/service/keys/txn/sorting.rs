@@ -1,7 +1,7 @@
 //! Answers to sorted ranges.
 //!
 //! A pass over the range collects the next keys of the answer in a *window*, without their values unless those are
-//! sorted. The window takes as much memory as the port has free. If the answer needs more, further passes follow, so
+//! sorted. The window takes as much memory as the HTTP server has free. If the answer needs more, further passes follow, so
 //! its size has no limit.
 
 use std::cmp::Reverse;

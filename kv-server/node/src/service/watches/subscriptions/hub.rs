@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv_client_protocol::api::{KvError, Standby};
-use kv_server_machine::{KvMachine, auth, compaction, follow};
+use kv_server_machine::{KvMachine, auth, compaction, standby};
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
-use raft_node::host::{Pin, PinError};
 use raft_node::machine::VersionsRead;
+use raft_node::mvcc::{Pin, PinError};
 use rpc_core::runtime::Runtime;
 use tokio::sync::Notify;
 use tokio::task::yield_now;
@@ -63,7 +63,7 @@ impl Hub {
         self.registry.lock()
     }
 
-    /// Returns the number of watches of each client: long polls, ranges of wait sets, and those of the port's streams.
+    /// Returns the number of watches of each client: long polls, ranges of wait sets, and those of the HTTP server's streams.
     pub(crate) fn watch_counts(&self) -> BTreeMap<Sender, u64> {
         self.registry().watch_counts()
     }
@@ -108,7 +108,7 @@ impl Hub {
                 checked_rights = rights;
                 self.registry().check_rights_again();
             }
-            if self.node.look(|rows, _| follow::standby(rows)) == Some(Standby::Fenced) {
+            if self.node.look(|rows, _| standby::role(rows)) == Some(Standby::Fenced) {
                 self.registry().check_all_again();
             }
             // The streams run before the next comparison, however fast entries are applied.
@@ -154,7 +154,7 @@ impl Hub {
         self.registry().publish(changed, pin);
     }
 
-    /// Adds the places of the first `unread` changes to those of their feeds. Returns where to continue.
+    /// Adds the positions of the first `unread` changes to those of their feeds. Returns where to continue.
     fn compare_some(
         &self,
         seen: &Pin,
@@ -178,9 +178,9 @@ impl Hub {
                 return Ok(position);
             }
             compared += registry.index().each_with(&key, |feed| {
-                let places = changed.entry(feed).or_insert_with(|| position..position.next());
+                let positions = changed.entry(feed).or_insert_with(|| position..position.next());
                 if !plant::REVISION_DIVIDED.is_planted() {
-                    places.end = position.next();
+                    positions.end = position.next();
                 }
             });
         }

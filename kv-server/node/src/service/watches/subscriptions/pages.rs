@@ -9,8 +9,8 @@ use bytes::Bytes;
 use kv_client_protocol::api::{CHANGED_KEYS_MAX, Change, KeyRange};
 use kv_server_machine::keys::Found;
 use parking_lot::{Mutex, MutexGuard};
-use raft_node::host::RowRange;
 use raft_node::machine::{Version, VersionsRead};
+use raft_node::mvcc::RowRange;
 
 use crate::plant;
 use crate::service::keys::read::item;
@@ -46,7 +46,7 @@ pub(super) struct Wanted {
     pub(super) selection: Selection,
     pub(super) division: Division,
     pub(super) from: Position,
-    /// Place after them. The rest of its revision has no change of the keys.
+    /// Position after them. The rest of its revision has no change of the keys.
     pub(super) end: Position,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct Wanted {
 pub(super) struct Plan {
     /// Empty if none was found before `next`.
     pub(super) pages: Arc<[Page]>,
-    /// Place at which the watch continues.
+    /// Position at which the watch continues.
     pub(super) next: Position,
 }
 
@@ -79,19 +79,19 @@ impl Feed {
     fn each_candidate(
         &self,
         state: &dyn VersionsRead,
-        places: Range<Position>,
+        positions: Range<Position>,
         mut each: impl FnMut(Position, &[u8]) -> ControlFlow<()>,
     ) -> Option<Position> {
         let key = &self.rows.from;
         if self.rows.to.as_ref().and_then(|to| to.strip_suffix(&[0])) != Some(key) {
-            return each_change(state, places, each);
+            return each_change(state, positions, each);
         }
         // Thousands of clients may each watch one key. They must not all look at the changes of the others.
-        let mut after = places.start.revision_before();
+        let mut after = positions.start.revision_before();
         loop {
             after = state.next_version(key, after)?.revision;
             let position = Position { revision: after, offset: 0 };
-            if position >= places.end {
+            if position >= positions.end {
                 return None;
             }
             if each(position, key).is_break() {
@@ -124,19 +124,19 @@ struct Versions {
     before: Option<Version>,
 }
 
-/// Calls `each` with the place and the row of each change in `places`, until it breaks. Returns where it did.
+/// Calls `each` with the position and the row of each change in `positions`, until it breaks. Returns where it did.
 pub(super) fn each_change(
     state: &dyn VersionsRead,
-    places: Range<Position>,
+    positions: Range<Position>,
     mut each: impl FnMut(Position, &[u8]) -> ControlFlow<()>,
 ) -> Option<Position> {
-    let mut position = places.start;
+    let mut position = positions.start;
     let mut stopped = None;
     state.each_changed_key_from(position.revision, position.offset, &mut |key, revision| {
         if revision != position.revision {
             position = Position { revision, offset: 0 };
         }
-        if position >= places.end {
+        if position >= positions.end {
             return ControlFlow::Break(());
         }
         if each(position, key).is_break() {
@@ -152,7 +152,7 @@ pub(super) fn each_change(
 /// Search for the next update of a watch. It reads no values.
 pub(super) struct Planner {
     wanted: Wanted,
-    /// Place of the next change to look at.
+    /// Position of the next change to look at.
     cursor: Position,
     /// Revision of the last change that it has looked at.
     revision: u64,

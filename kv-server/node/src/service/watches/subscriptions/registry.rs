@@ -11,7 +11,7 @@ use std::task::Waker;
 
 use kv_client_protocol::api::KeyRange;
 use kv_server_machine::rows_of;
-use raft_node::host::{Pin, RangeIndex};
+use raft_node::mvcc::{Pin, RangeIndex};
 
 use super::pages::{Division, Feed, Wanted};
 use crate::plant;
@@ -49,7 +49,7 @@ pub(super) struct WatchId {
 pub(super) struct NewWatch<'a> {
     pub(super) keys: &'a KeyRange,
     pub(super) selection: Selection,
-    /// Place from which it reports changes.
+    /// Position from which it reports changes.
     pub(super) from: Position,
     /// Present revision.
     pub(super) newest: u64,
@@ -80,7 +80,7 @@ struct Group {
     feed: Arc<Feed>,
     watch_count: usize,
     idle: BTreeSet<WatchId>,
-    /// Place up to which its watches must look for changes.
+    /// Position up to which its watches must look for changes.
     end: Position,
 }
 
@@ -107,7 +107,7 @@ struct Stream {
 struct Watch {
     group: u64,
     selection: Selection,
-    /// Place from which it has yet to report changes.
+    /// Position from which it has yet to report changes.
     next: Position,
     /// It starts at a future revision, and has not checked yet that the cluster did not skip that one.
     is_early: bool,
@@ -240,26 +240,26 @@ impl Registry {
         }
     }
 
-    /// Notes the places of the changes of feeds up to the revision `seen`, and wakes the streams that they concern.
+    /// Notes the positions of the changes of feeds up to the revision `seen`, and wakes the streams that they concern.
     pub(super) fn publish(&mut self, changed: BTreeMap<u64, Range<Position>>, seen: Pin) {
         let revision = seen.revision();
         let Some(before) = self.seen.replace(Arc::new(seen)) else { return };
-        for (number, places) in changed {
+        for (number, positions) in changed {
             // Its last watch may have gone during the comparison.
             let Some(group) = self.groups.get_mut(&number) else { continue };
-            group.end = group.end.max(places.end);
+            group.end = group.end.max(positions.end);
             // Nearly all of them leave, which is slow one by one.
             for watch_id in mem::take(&mut group.idle) {
                 let stream = stream_of(&mut self.streams, watch_id.stream);
                 let watch = stream.watch(watch_id.id);
                 // A new watch may be ahead of the hub.
-                if watch.next >= places.end {
+                if watch.next >= positions.end {
                     group.idle.insert(watch_id);
                     continue;
                 }
-                let late = Position { offset: 0, ..places.end };
+                let late = Position { offset: 0, ..positions.end };
                 watch.next =
-                    watch.next.max(if plant::WATCH_WAKES_LATE.is_planted() { late } else { places.start });
+                    watch.next.max(if plant::WATCH_WAKES_LATE.is_planted() { late } else { positions.start });
                 stream.make_ready(watch_id.id, &before);
             }
         }
@@ -427,7 +427,7 @@ impl Registry {
         matches!(watch.state, State::Idle).then(|| self.seen().revision().max(watch.next.revision_before()))
     }
 
-    /// Returns the place before which a watch has reported everything.
+    /// Returns the position before which a watch has reported everything.
     pub(super) fn position_of(&mut self, watch_id: WatchId) -> Position {
         let progress = self.progress_of(watch_id).map(Position::after);
         progress.unwrap_or_else(|| stream_of(&mut self.streams, watch_id.stream).watch(watch_id.id).next)

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use kv_client_protocol::api::KvError;
-use raft_node::host::{Compacted, Pin, PinError};
 use raft_node::machine::VersionsRead;
+use raft_node::mvcc::{Compacted, Pin, PinError};
 
 use super::hub::Hub;
 use super::pages::{self, Changed, Feed};
@@ -23,7 +23,7 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Looks at the index of a history that has all changes from a place on.
+    /// Looks at the index of a history that has all changes from a position on.
     pub(super) fn look<T>(
         &mut self,
         from: Position,
@@ -67,7 +67,7 @@ impl Source {
     }
 }
 
-/// Checks that the history has all changes from a place on. A restored cluster has skipped some revisions.
+/// Checks that the history has all changes from a position on. A restored cluster has skipped some revisions.
 pub(super) fn check_kept(rows: &dyn VersionsRead, from: Position) -> Result<(), Error> {
     let kept = rows.next_kept(from.revision_before());
     if kept == from.revision_before() { Ok(()) } else { Err(compacted(kept)) }

@@ -141,7 +141,7 @@ async fn load<T: Send>(mut source: Source, pages: Arc<[Page]>, read: Read<T>) ->
 
 /// Id of the only watch.
 const ID: i64 = 0;
-/// Refusal when there are too many watches. A place becomes free only when another watch ends.
+/// Refusal when there are too many watches. A slot becomes free only when another watch ends.
 const FULL: KvError = KvError::Busy { retry_after_ms: 1_000 };
 /// Maximum size in bytes of the previous values in an answer. One revision can remove thousands of large values.
 const PREVIOUS_SIZE_MAX: usize = 4 << 20;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kv_etcd_file::folder::Folder;
 use kv_server::server::StartError;
-use kv_server_cluster::folder::Import;
+use kv_server_cluster::data_dir::Import;
 use raft_node::disk::Disk;
 use raft_node::offline::{Founder, describe_predecessor, describe_restore};
 use raft_node::startup::Predecessor;

@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use kv_etcd_file::folder::{self, CorruptAlarm, Folder, Member};
-use kv_server_cluster::folder::names::DATABASE;
-use kv_server_cluster::folder::{EtcdMembers, EtcdMembership, Record};
+use kv_server_cluster::data_dir::names::DATABASE;
+use kv_server_cluster::data_dir::{EtcdMembers, EtcdMembership, Record};
 
 use crate::process::exit::Exit;
 

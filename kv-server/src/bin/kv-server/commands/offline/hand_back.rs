@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use kv_server_cluster::folder::WayBack;
+use kv_server_cluster::data_dir::WayBack;
 use raft_node::offline::Inspection;
 
 use super::look;

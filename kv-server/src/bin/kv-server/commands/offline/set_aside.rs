@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use kv_server::offline;
-use kv_server_cluster::folder::{DataFolder, Refusal, SetAside};
+use kv_server_cluster::data_dir::{DataDir, Refusal, SetAside};
 use raft_node::startup::History;
 
 use super::read_only;
@@ -57,7 +57,7 @@ pub(super) fn check_source(source: &Path, target: Option<&Path>) -> Result<(), E
     }
 
     let later = later.into_iter().map(|name| (name, history(&around.join(name))));
-    match DataFolder::newer_than(history(&source).as_ref(), later) {
+    match DataDir::newer_than(history(&source).as_ref(), later) {
         Some(newer) if is_in_place => return Err(failed(Refusal::OlderSource(newer.to_owned()).into())),
         Some(newer) => output::tell(&format!(
             "warning: {} has served after {name}, and may have newer writes",

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kv_client::api::{BackupStatus, FollowPhase, FollowStatus};
 use kv_server::measure::{FAILURES, Measures, Method, WRITES};
 use kv_server::server::{QuotaUse, Server};
-use kv_server_cluster::folder::real::usage;
+use kv_server_cluster::data_dir::real::usage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, NoLabelSet};
