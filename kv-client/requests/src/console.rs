@@ -2,6 +2,7 @@
 //! a cluster. It sends no request, and is no public API.
 
 pub mod calendar;
+pub mod json;
 pub mod load;
 #[cfg(feature = "cli")]
 pub mod log_fields;

@@ -40,7 +40,7 @@ pub use connect::{CALLS_MAX, Connect, ConnectError};
 pub use console::ownership;
 #[doc(hidden)]
 pub use console::{
-    calendar, load, memory, parser_error, period, settings_file, shell, size, survey, terminal,
+    calendar, json, load, memory, parser_error, period, settings_file, shell, size, survey, terminal,
 };
 #[cfg(feature = "cli")]
 #[doc(hidden)]

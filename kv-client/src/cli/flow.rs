@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use kv_client::WriteError;
 use kv_client::calendar::rfc3339;
 use kv_client::flows::{FlowInfo, FlowObject, FlowState, Flows, FoundFlow, OperateError, Settings, StepInfo};
+use kv_client::json::trace_id_text;
 use rpc_core::rpc::codec;
 use serde::Serialize;
 use serde_json::Value;
@@ -23,7 +24,6 @@ use self::settle::Settle;
 use self::start::Start;
 use super::common::context::Context;
 use super::io::output::{print, print_json, print_line};
-use super::io::trace_id::id_text;
 use super::{Exit, Format};
 
 /// Start and see flows, and help those that are stuck
@@ -186,7 +186,7 @@ fn describe(found: &FoundFlow, steps: &[StepInfo], context: &Context) -> String 
         text +=
             &step.trouble.as_ref().map(|trouble| format!(", the one before: {trouble}")).unwrap_or_default();
     }
-    text + &format!("\nrequests: {}\n", context.line(&format!("trace {}", id_text(flow.trace))))
+    text + &format!("\nrequests: {}\n", context.line(&format!("trace {}", trace_id_text(flow.trace))))
 }
 
 fn object(flow: &FoundFlow) -> FlowObject<'_, Value> {

@@ -39,6 +39,7 @@ use crate::measure::Measures;
 use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::workers::{WhileAwaited, Workers};
 use crate::replica::{readiness, refusal};
+use crate::types::Error;
 
 pub mod admit;
 mod background;
@@ -197,8 +198,8 @@ impl Service {
 async fn read_aside<T: Send + 'static>(
     workers: &Workers,
     load: Load,
-    read: impl Future<Output = Result<T, KvError>> + Send + 'static,
-) -> Result<T, KvError> {
+    read: impl Future<Output = Result<T, Error>> + Send + 'static,
+) -> Result<T, Error> {
     if load == Load::Key {
         return read.await;
     }

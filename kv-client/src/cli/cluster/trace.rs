@@ -6,12 +6,13 @@ use clap::Args;
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, Table};
 use kv_client::api::{KvNodeClient, TraceRequest, TraceSpan, TraceSplit, TraceStep, Traced};
+use kv_client::json::trace_id_text;
 use serde::Serialize;
 
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes::{self, NodeAnswer};
 use crate::cli::io::output::{print_json, print_line};
-use crate::cli::io::trace_id::{id_text, parse_id};
+use crate::cli::io::trace_id::parse_id;
 use crate::cli::{Exit, Format};
 
 /// Show the steps of a request that was sent with --trace
@@ -244,7 +245,7 @@ impl<'a> TraceObject<'a> {
         let silent = asked.iter().filter(|node| node.answer.is_err()).map(|node| &*node.name).collect();
         let first_us = first_us(rows);
         let steps = rows.iter().map(|row| StepObject::new(row, first_us)).collect();
-        Self { trace: id_text(trace), silent, steps }
+        Self { trace: trace_id_text(trace), silent, steps }
     }
 }
 

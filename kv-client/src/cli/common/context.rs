@@ -1,14 +1,14 @@
 //! State shared by all commands: the client, the output format, and the writes without a known outcome.
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use std::{fmt, io};
 
 use kv_client::api::{Denial, KvClusterClient, KvError, Performed, Transaction, WriteOp};
+use kv_client::json::{ErrorObject, trace_id_text};
 use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
     TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
@@ -25,8 +25,8 @@ use rpc_core::security::{KeyRing, Security};
 use super::overwrites::Overwrites;
 use super::path_errors::PathErrors;
 use super::settings::FileRole;
-use crate::cli::io::output::{ErrorObject, note, print_json};
-use crate::cli::io::trace_id::{TraceFlag, id_text};
+use crate::cli::io::output::{note, print_json};
+use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::{ENDPOINTS_DEFAULT, Exit, Format, Global};
 
 /// State shared by all commands.
@@ -124,7 +124,7 @@ impl Context {
         }
         let trace = self.runtime.random_u128();
         if self.format == Format::Simple {
-            note(format_args!("trace {}", id_text(trace)));
+            note(format_args!("trace {}", trace_id_text(trace)));
         }
         Followed { client: self.client.with_trace(trace), trace: Some(trace) }
     }

@@ -5,12 +5,13 @@ use std::io;
 
 use bytes::Bytes;
 use kv_client::api::{Increments, KvError, Performed, Transaction, WriteOp};
+use kv_client::json::WriteObject;
 use kv_client::{Client, CommitOutcome, Counted, Outcome, Reason, WriteError};
 use serde::Serialize;
 
 use super::context::{Context, Followed};
 use crate::cli::io::lease_id::LeaseId;
-use crate::cli::io::output::{WriteObject, print_json, print_line};
+use crate::cli::io::output::{print_json, print_line};
 use crate::cli::io::token_file::TokenFile;
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::{Exit, Format};

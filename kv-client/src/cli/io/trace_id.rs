@@ -11,12 +11,7 @@ pub(crate) struct TraceFlag {
     pub(crate) trace: bool,
 }
 
-/// Formats the id of a trace.
-pub(crate) fn id_text(id: u128) -> String {
-    format!("{id:032x}")
-}
-
-/// Parses the output of [`id_text`].
+/// Parses the output of [`trace_id_text`](kv_client::json::trace_id_text).
 pub(crate) fn parse_id(text: &str) -> anyhow::Result<u128> {
     let is_hex = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = is_hex.then(|| u128::from_str_radix(text, 16).ok()).flatten();
@@ -25,11 +20,13 @@ pub(crate) fn parse_id(text: &str) -> anyhow::Result<u128> {
 
 #[cfg(test)]
 mod tests {
+    use kv_client::json::trace_id_text;
+
     use super::*;
 
     #[test]
     fn an_id_reads_back() {
-        assert_eq!(parse_id(&id_text(u128::MAX - 7)).unwrap(), u128::MAX - 7);
+        assert_eq!(parse_id(&trace_id_text(u128::MAX - 7)).unwrap(), u128::MAX - 7);
         for wrong in ["", "12", "+0000000000000000000000000000007", &"g".repeat(32)] {
             assert!(parse_id(wrong).is_err(), "{wrong}");
         }

@@ -12,6 +12,7 @@ use futures_util::{StreamExt as _, stream};
 use kv_client::api::{
     Condition, Consistency, Operation, OperationResult, Test, Transaction, WriteOp, check_key,
 };
+use kv_client::json::{ErrorObject, WriteObject};
 use kv_client::{Outcome, Reason};
 use serde::{Deserialize, Deserializer};
 
@@ -23,7 +24,7 @@ use crate::cli::common::read;
 use crate::cli::common::write::{self, WriteResult};
 use crate::cli::io::input;
 use crate::cli::io::json::{self, Object};
-use crate::cli::io::output::{ErrorObject, WriteObject, from_base64, json, print_line};
+use crate::cli::io::output::{from_base64, json, print_line};
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::{Exit, Format};
 

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use indicatif::HumanCount;
 use kv_client::Outcome;
 use kv_client::api::{KeyRange, Operation, OperationResult, Transaction};
+use kv_client::json::WriteObject;
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
-use crate::cli::io::output::WriteObject;
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::usage::patterns;
 

@@ -3,14 +3,14 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use kv_client::api::{QuotaStatus, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::api::{SpaceReply, SpaceRequest, SpaceUse};
+use kv_client::json::SpaceObject;
 use kv_client::{size, terminal};
-use serde::Serialize;
 
 use crate::cli::common::context::Context;
 use crate::cli::common::quotas;
 use crate::cli::io::input;
-use crate::cli::io::output::{base64, print_json, print_line};
+use crate::cli::io::output::{print_json, print_line};
 use crate::cli::{Exit, Format};
 
 /// Show which prefixes take the space, largest first
@@ -33,26 +33,6 @@ pub(super) fn separator(text: &str) -> anyhow::Result<u8> {
     }
 }
 
-#[derive(Serialize)]
-struct SpaceObject<'a> {
-    rev: u64,
-    total: SpaceUse,
-    children: Vec<ChildObject<'a>>,
-    omitted: u64,
-    #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    quotas: &'a [QuotaStatus],
-}
-
-#[derive(Serialize)]
-struct ChildObject<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    #[serde(flatten)]
-    used: SpaceUse,
-}
-
 impl Du {
     pub(crate) async fn run(self, context: &Context) -> Exit {
         let prefix = self.prefix.map(input::bytes).unwrap_or_default();
@@ -64,21 +44,10 @@ impl Du {
         };
         let printed = match context.format {
             Format::Simple => print_line(&table(&reply, self.limit as usize)),
-            Format::Json => print_json(&SpaceObject {
-                rev: reply.revision,
-                total: reply.total,
-                children: reply.children.iter().map(child_object).collect(),
-                omitted: reply.omitted,
-                quotas: &reply.quotas,
-            }),
+            Format::Json => print_json(&SpaceObject::new(&reply)),
         };
         printed.err().unwrap_or(Exit::Done)
     }
-}
-
-fn child_object(child: &SpaceChild) -> ChildObject<'_> {
-    let key = std::str::from_utf8(&child.key).ok();
-    ChildObject { key, key_b64: key.is_none().then(|| base64(&child.key)), used: child.used }
 }
 
 fn table(reply: &SpaceReply, quotas_max: usize) -> String {

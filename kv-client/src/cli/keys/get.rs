@@ -6,6 +6,7 @@ use std::str;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use kv_client::api::{Age, Consistency, Item, ReadReply};
+use kv_client::json::trace_id_text;
 use kv_client::terminal;
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use crate::cli::common::earlier::Earlier;
 use crate::cli::common::read::{self, Metadata};
 use crate::cli::io::input;
 use crate::cli::io::output::{base64, note, print, print_json, print_raw};
-use crate::cli::io::trace_id::{TraceFlag, id_text};
+use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::usage::patterns;
 use crate::cli::{Exit, Format};
 
@@ -189,7 +190,7 @@ impl<'a> GetObject<'a> {
                 Age::AtMostMs(ms) => Some(ms),
                 Age::Linearizable | Age::Unbounded => None,
             },
-            trace: trace.map(id_text),
+            trace: trace.map(trace_id_text),
         }
     }
 }

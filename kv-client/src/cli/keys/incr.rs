@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use kv_client::api::{Increment, Increments, Transaction};
+use kv_client::json::WriteObject;
 use serde::Serialize;
 
 use crate::cli::Exit;
 use crate::cli::common::context::Context;
 use crate::cli::common::write::{self, Request};
 use crate::cli::io::input;
-use crate::cli::io::output::WriteObject;
 use crate::cli::io::trace_id::TraceFlag;
 
 /// Add to a number exactly once, and print the new value

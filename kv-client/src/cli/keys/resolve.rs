@@ -3,10 +3,11 @@
 use clap::Args;
 use kv_client::Token;
 use kv_client::api::{Resolved, Unknowable};
+use kv_client::json::WriteObject;
 
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
-use crate::cli::io::output::{WriteObject, print_json};
+use crate::cli::io::output::print_json;
 use crate::cli::io::token_file;
 use crate::cli::{Exit, Format};
 

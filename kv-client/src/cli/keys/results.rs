@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use kv_client::api::{Branch, Item, OperationResult, PAGE_KEYS_MAX};
+use kv_client::json::WriteObject;
 use kv_client::{Outcome, terminal};
 use serde::Serialize;
 
@@ -11,7 +12,7 @@ use super::get::PairObject;
 use crate::cli::common::context::Context;
 use crate::cli::common::read::Metadata;
 use crate::cli::common::write::{self, WriteResult};
-use crate::cli::io::output::{Fields, WriteObject, print};
+use crate::cli::io::output::{Fields, print};
 use crate::cli::{Exit, Format};
 
 /// JSON of a transaction that was committed.

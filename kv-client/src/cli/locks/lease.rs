@@ -8,6 +8,7 @@ use kv_client::api::{
     Consistency, Lease as Granted, LeaseKeysRequest, LeasesRequest, Operation, OperationResult,
     PAGE_KEYS_MAX, Transaction,
 };
+use kv_client::json::WriteObject;
 use kv_client::{Client, Outcome, Refusal};
 use serde::Serialize;
 use tokio::select;
@@ -15,7 +16,7 @@ use tokio::select;
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
 use crate::cli::io::lease_id::LeaseId;
-use crate::cli::io::output::{Fields, WriteObject, json, print_json, print_line, print_while_read};
+use crate::cli::io::output::{Fields, json, print_json, print_line, print_while_read};
 use crate::cli::io::trace_id::TraceFlag;
 use crate::cli::io::{input, reader};
 use crate::cli::keys::get::PairObject;

@@ -9,6 +9,7 @@ use kv_server_machine::standby;
 use kv_server_node::replica::refusal;
 use kv_server_node::service::admit::operation::Operation;
 use kv_server_node::service::hook::ClusterHook;
+use kv_server_node::types::Error;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::Instant;
 
@@ -17,16 +18,16 @@ use super::runner::start_if_due;
 use crate::plant;
 
 impl ClusterHook for Replicator {
-    fn admit(&self, operation: &Operation<'_>) -> Result<(), KvError> {
+    fn admit(&self, operation: &Operation<'_>) -> Result<(), Error> {
         self.node.look(|rows, _| check_role(rows, operation))?;
 
         // Clients wait while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
         let is_held =
             (operation.is_write() || operation.is_read()) && !matches!(operation, Operation::Renew(_));
-        if is_held && self.node.lacks_majority() { Err(KvError::NoQuorum) } else { Ok(()) }
+        if is_held && self.node.lacks_majority() { Err(KvError::NoQuorum.into()) } else { Ok(()) }
     }
 
-    fn confirm_read(&self, deadline: Instant) -> BoxFuture<'_, Result<(), KvError>> {
+    fn confirm_read(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             if plant::FOLLOWER_READ_UNCONFIRMED.is_planted() { Ok(()) } else { self.confirm(deadline).await }
         })
@@ -51,7 +52,7 @@ impl ClusterHook for Replicator {
 
 /// Refuses what a standby or a fenced cluster does not serve. Writes are checked again when they are applied, and
 /// reads when they are performed.
-fn check_role(rows: &dyn VersionsRead, operation: &Operation<'_>) -> Result<(), KvError> {
+fn check_role(rows: &dyn VersionsRead, operation: &Operation<'_>) -> Result<(), Error> {
     let Some(role) = standby::role(rows) else { return Ok(()) };
     let rest = match operation {
         _ if operation.is_write() => {

@@ -14,6 +14,7 @@ use kv_server_machine::standby::{Fence, OldSite, Relations, StandbyState};
 use kv_server_machine::{KvMachine, rows_of, standby};
 use kv_server_node::replica::memory_budget::MemoryBudget;
 use kv_server_node::replica::refusal;
+use kv_server_node::types::Error;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
 use raft_node::disk::Files;
@@ -168,7 +169,7 @@ impl Replicator {
     }
 
     /// Waits until this node has the revision that the source has now.
-    pub(super) async fn confirm(&self, deadline: Instant) -> Result<(), KvError> {
+    pub(super) async fn confirm(&self, deadline: Instant) -> Result<(), Error> {
         let refused = |why: &dyn std::fmt::Display| {
             let rest = format!("and cannot confirm its revision, so only stale reads work: {why}");
             self.node.look(|rows, _| refusal::following(rows, &rest))

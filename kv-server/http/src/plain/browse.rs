@@ -8,13 +8,13 @@ use kv_client::api::{
     PAGE_COUNT_MAX, PAGE_KEYS_MAX, PAGE_SIZE_FULL, ReadReply, ReadRequest, SpaceRequest, VersionsRequest,
     Wanted, check_key,
 };
+use kv_client::json::{KeyObject, SpaceObject};
 use kv_server_node::types::{Error, RequestContext};
 use serde::Serialize;
 
 use super::folders;
 use super::outcome::{lease_id, refused};
 use super::rights::Rights;
-use super::text::KeyObject;
 use crate::request::gateway::Gateway;
 use crate::request::query::Parameters;
 use crate::request::reply::{self, HttpReply};
@@ -189,7 +189,7 @@ async fn du(gateway: &Gateway, mut parameters: Parameters) -> Result<HttpReply, 
     parameters.finish()?;
     let space =
         gateway.node.space(gateway.context(), SpaceRequest { prefix, limit, separator: None }).await?;
-    Ok(reply::json(StatusCode::OK, &folders::SpaceObject::new(&space)))
+    Ok(reply::json(StatusCode::OK, &SpaceObject::new(&space)))
 }
 
 /// Returns a page of the keys with a prefix.

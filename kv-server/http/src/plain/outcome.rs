@@ -3,11 +3,11 @@
 
 use hyper::StatusCode;
 use hyper::header::{HeaderName, HeaderValue, RETRY_AFTER};
-use kv_client::api::{CommitReply, Denial, KvError, Resolved, Unknowable, WriteReply};
+use kv_client::api::{CommitReply, KvError, Resolved, Unknowable, WriteReply};
+use kv_client::json::{ErrorObject, WriteObject};
 use kv_client::{CommitOutcome, Outcome, Reason, Refusal, Token};
 use kv_server_machine::native_txn::Commit;
 use kv_server_node::types::{Error, WriteError};
-use serde::Serialize;
 
 use crate::request::reply::{self, HttpReply, Type};
 
@@ -21,30 +21,6 @@ pub(super) const KV_REVISION: HeaderName = HeaderName::from_static("kv-revision"
 /// Status of a write whose outcome is unknown. Tools and proxies repeat a request after a 5xx, 408 or 429, and some after
 /// a 409, which would make a second write.
 pub(super) const UNKNOWN: StatusCode = StatusCode::FAILED_DEPENDENCY;
-
-/// Outcome of a write. The first four fields are always there.
-#[derive(Default, Serialize)]
-struct Written {
-    outcome: &'static str,
-    rev: Option<u64>,
-    reason: Option<&'static str>,
-    token: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    existed: Option<bool>,
-    /// New value after an increment.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<i64>,
-    /// Lease that was granted to the key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<String>,
-    /// Revision of the last write to a key whose condition failed; null if the key does not exist.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mod_rev: Option<Option<u64>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    message: Option<String>,
-}
 
 /// Returns the answer to a put without conditions. `name` returns a token as the client gets it.
 pub(super) fn put(outcome: Result<WriteReply, WriteError>, name: impl FnOnce(Token) -> String) -> HttpReply {
@@ -79,13 +55,13 @@ pub(super) fn incremented(
 ) -> HttpReply {
     match outcome {
         Ok((CommitReply::Committed(performed), values)) => {
-            let written = Written {
+            let written = WriteObject {
                 outcome: "committed",
                 rev: Some(performed.revision),
                 existed: Some(performed.branch.existed()),
                 value: values.first().copied(),
                 lease: performed.lease.map(lease_id),
-                ..Written::default()
+                ..WriteObject::default()
             };
             settled(StatusCode::OK, &written)
         }
@@ -93,6 +69,9 @@ pub(super) fn incremented(
             let reason = Reason::ConditionFailed { revision, mod_revision: modified, number: Some(number) };
             let failed_bound = commit.increments.explain_failure(number, commit.transaction.when.len());
             not_committed_with(&reason, failed_bound.unwrap_or_else(|| reason.to_string()))
+        }
+        Err(WriteError::Refused(error @ Error::Increment(_))) => {
+            settled(StatusCode::BAD_REQUEST, &WriteObject::not_sent(error.code(), error.to_string()))
         }
         other => written(other.map(|(reply, _)| reply), name),
     }
@@ -104,7 +83,7 @@ fn unanswered(error: WriteError, name: impl FnOnce(Token) -> String) -> HttpRepl
         WriteError::Unknown(token) => unknown(token, name(token)),
         WriteError::Interrupted => {
             let message = Some("the node has stopped, and the write may have been applied".to_owned());
-            settled(UNKNOWN, &Written { outcome: "unknown", message, ..Written::default() })
+            settled(UNKNOWN, &WriteObject { outcome: "unknown", message, ..WriteObject::default() })
         }
     }
 }
@@ -134,7 +113,10 @@ pub(super) fn lease_id(id: u64) -> String {
 
 fn committed(revision: u64, existed: bool, lease: Option<u64>) -> HttpReply {
     let (rev, existed, lease) = (Some(revision), Some(existed), lease.map(lease_id));
-    settled(StatusCode::OK, &Written { outcome: "committed", rev, existed, lease, ..Written::default() })
+    settled(
+        StatusCode::OK,
+        &WriteObject { outcome: "committed", rev, existed, lease, ..WriteObject::default() },
+    )
 }
 
 fn not_committed(reason: &Reason) -> HttpReply {
@@ -148,30 +130,20 @@ fn not_committed_with(reason: &Reason, message: String) -> HttpReply {
         Reason::Rejected { .. } => StatusCode::BAD_REQUEST,
         Reason::Refused(refusal) => status_of(refusal),
     };
-    let written = Written {
-        outcome: "not_committed",
-        rev: reason.revision(),
-        reason: Some(reason.code()),
-        mod_rev: if let Reason::ConditionFailed { mod_revision, .. } = reason {
-            Some(*mod_revision)
-        } else {
-            None
-        },
-        message: Some(message),
-        ..Written::default()
-    };
+    // The conditions of a request come from its headers, and have no numbers.
+    let written = WriteObject { condition: None, ..WriteObject::not_committed(reason).saying(message) };
     settled(status, &written)
 }
 
 fn unknown(token: Token, name: String) -> HttpReply {
     let message =
         format!("the write may be applied now, later or never; settle it with POST /resolve/{name}");
-    let written = Written {
+    let written = WriteObject {
         outcome: "unknown",
         token: Some(name),
         expires_ms: Some(token.expires_ms),
         message: Some(message),
-        ..Written::default()
+        ..WriteObject::default()
     };
     settled(UNKNOWN, &written)
 }
@@ -185,12 +157,12 @@ fn unknowable(why: Unknowable) -> HttpReply {
     let message = Some(format!("the outcome can no longer be known: {why}"));
     settled(
         StatusCode::GONE,
-        &Written { outcome: "unknown", reason: Some(reason), message, ..Written::default() },
+        &WriteObject { outcome: "unknown", reason: Some(reason), message, ..WriteObject::default() },
     )
 }
 
 /// Creates an answer with the outcome in the headers as well.
-fn settled(status: StatusCode, written: &Written) -> HttpReply {
+fn settled(status: StatusCode, written: &WriteObject) -> HttpReply {
     let mut reply = reply::whole(status, Type::Json, reply::line(written));
     let headers = reply.headers_mut();
     headers.insert(KV_OUTCOME, HeaderValue::from_static(written.outcome));
@@ -206,16 +178,9 @@ pub(super) fn refused(reason: &(impl Clone + Into<Refusal>)) -> HttpReply {
     error(status_of(&refusal), refusal.code(), &refusal.to_string())
 }
 
-/// Description of an error.
-#[derive(Serialize)]
-pub(super) struct Problem<'a> {
-    pub(super) error: &'a str,
-    pub(super) message: &'a str,
-}
-
 /// Creates an answer that describes an error.
-pub(crate) fn error(status: StatusCode, reason: &str, message: &str) -> HttpReply {
-    with_retry(reply::whole(status, Type::Json, reply::line(&Problem { error: reason, message })))
+pub(crate) fn error(status: StatusCode, reason: &'static str, message: &str) -> HttpReply {
+    with_retry(reply::whole(status, Type::Json, reply::line(&ErrorObject::new(reason, message.to_owned()))))
 }
 
 fn with_retry(mut reply: HttpReply) -> HttpReply {
@@ -229,7 +194,6 @@ fn status_of(refusal: &Refusal) -> StatusCode {
     match refusal {
         Refusal::Node(KvError::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
         Refusal::Node(KvError::EmptyKey | KvError::TooManyKeys { .. }) => StatusCode::BAD_REQUEST,
-        Refusal::Node(error) if Denial::of(error) == Some(Denial::Increment) => StatusCode::BAD_REQUEST,
         Refusal::Node(KvError::Denied { .. }) => StatusCode::FORBIDDEN,
         Refusal::Node(KvError::Compacted { .. }) => StatusCode::GONE,
         Refusal::Node(KvError::DiskFull { .. }) => StatusCode::INSUFFICIENT_STORAGE,

@@ -1,13 +1,12 @@
 //! Keys and changes as JSON for people, with the field names of `kv-client` (docs/reference/json.md). This module has no
 //! I/O.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use kv_client::api::{Change, Item};
+use kv_client::json::{ErrorObject, KeyObject};
 use serde::Serialize;
 
 use super::event_id;
-use super::outcome::{Problem, lease_id};
+use super::outcome::lease_id;
 
 /// Line of a list.
 #[derive(Serialize)]
@@ -28,32 +27,6 @@ struct Event<'a> {
     #[serde(flatten)]
     entry: KeyObject<'a>,
     rev: u64,
-}
-
-/// Key and value. Bytes that are not UTF-8 are in the fields with base 64 instead.
-#[derive(Serialize)]
-pub(super) struct KeyObject<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_b64: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_b64: Option<String>,
-}
-
-impl<'a> KeyObject<'a> {
-    pub(super) fn new(key: &'a [u8], value: Option<&'a [u8]>) -> Self {
-        let text = |bytes: &'a [u8]| std::str::from_utf8(bytes).ok();
-        let binary = |bytes: &'a [u8]| text(bytes).is_none().then(|| STANDARD.encode(bytes));
-        Self {
-            key: text(key),
-            key_b64: binary(key),
-            value: value.and_then(text),
-            value_b64: value.and_then(binary),
-        }
-    }
 }
 
 /// Returns a key with its metadata, as read at a revision, as a line of JSON.
@@ -83,8 +56,8 @@ pub(super) fn events(changes: &[Change], cluster: u128, is_continued: bool) -> S
 }
 
 /// Returns the event after which a stream ends.
-pub(super) fn last_event(reason: &str, message: &str) -> String {
-    format!("event: error\ndata: {}\n\n", json(&Problem { error: reason, message }))
+pub(super) fn last_event(reason: &'static str, message: &str) -> String {
+    format!("event: error\ndata: {}\n\n", json(&ErrorObject::new(reason, message.to_owned())))
 }
 
 fn json(value: &impl Serialize) -> String {

@@ -1,7 +1,5 @@
 //! Alarms of etcd's API that last until an operator disarms them.
 
-use kv_client_protocol::api::KvError;
-
 /// Kind of an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Alarm {
@@ -37,16 +35,5 @@ impl Alarm {
             }
             Self::Corrupt => "the alarm CORRUPT is raised: no key changes until `etcdctl alarm disarm`",
         }
-    }
-
-    /// Returns the error of such a write.
-    pub fn error(self) -> KvError {
-        KvError::Denied { reason: self.sentence().to_owned() }
-    }
-
-    /// Returns the alarm that has caused an error.
-    pub fn of(error: &KvError) -> Option<Self> {
-        let KvError::Denied { reason } = error else { return None };
-        [Self::NoSpace, Self::Corrupt].into_iter().find(|alarm| alarm.sentence() == reason)
     }
 }

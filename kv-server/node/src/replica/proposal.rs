@@ -36,7 +36,6 @@ use kv_client_protocol::api::{
     Unknowable, VALUE_SIZE_MAX, WriteOp, WriteReply,
 };
 use kv_server_machine as machine;
-use kv_server_machine::alarms::Alarm;
 use kv_server_machine::digest::Digest;
 use kv_server_machine::native_txn::{Rejection, TransactionAnswer, TransactionCommand};
 use kv_server_machine::{CommandAnswer, KeyCommand, KvMachine, keys};
@@ -133,18 +132,19 @@ pub(crate) async fn write(
     match TransactionAnswer::decode(&record.detail) {
         // The right was taken away after the request was admitted.
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
-        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(too_late(standby).into()),
-        Some(TransactionAnswer::Refused(Rejection::Alarm(kind))) => Err(Alarm::from(kind).error().into()),
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(too_late(standby)),
+        Some(TransactionAnswer::Refused(Rejection::Alarm(kind))) => Err(Error::Alarm(kind.into())),
         _ => Ok(reply(&record)?),
     }
 }
 
 /// Returns the error of a write that was admitted just before the cluster became a standby.
-pub(crate) fn too_late(standby: Standby) -> KvError {
-    standby.error(match standby {
+pub(crate) fn too_late(role: Standby) -> Error {
+    let rest = match role {
         Standby::Follows => "a source, and takes no writes",
         Standby::Fenced => "for a switch to its standby",
-    })
+    };
+    Error::standby(role, rest)
 }
 
 /// Returns whether only the leader can propose a write.

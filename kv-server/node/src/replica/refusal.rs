@@ -8,6 +8,7 @@ use raft_node::machine::VersionsRead;
 use raft_node::outcome::{self, NodeRefusal, ReadError};
 
 use super::readiness;
+use crate::types::Error;
 
 /// Time after which a client may retry when a limit is reached. Proposals in flight are answered sooner than
 /// this.
@@ -48,13 +49,13 @@ pub(crate) fn hint(hint: outcome::Hint) -> Hint {
 }
 
 /// Returns the error of a standby. Its sentence names the source, and ends with `rest`.
-pub fn following(rows: &dyn VersionsRead, rest: &str) -> KvError {
+pub fn following(rows: &dyn VersionsRead, rest: &str) -> Error {
     let config = standby::source(rows).ok().flatten();
     let source = config.map_or_else(|| "a source".to_owned(), |config| config.kind.at(&config.endpoints));
-    Standby::Follows.error(format_args!("{source}, {rest}"))
+    Error::standby(Standby::Follows, format!("{source}, {rest}"))
 }
 
 /// Returns the error of a fenced cluster.
-pub fn fenced() -> KvError {
-    Standby::Fenced.error("for a switch to its standby: use the addresses of that one")
+pub fn fenced() -> Error {
+    Error::standby(Standby::Fenced, "for a switch to its standby: use the addresses of that one")
 }

@@ -16,6 +16,7 @@ use rpc_core::runtime::Instant;
 use super::Running;
 use super::admit::operation::Operation;
 use crate::replica::refusal;
+use crate::types::Error;
 
 /// Questions of the service to the layer above it.
 pub trait ClusterHook: Send + Sync {
@@ -23,10 +24,10 @@ pub trait ClusterHook: Send + Sync {
     ///
     /// # Errors
     /// Fails with the reason for the client.
-    fn admit(&self, operation: &Operation<'_>) -> Result<(), KvError>;
+    fn admit(&self, operation: &Operation<'_>) -> Result<(), Error>;
 
     /// Waits until the keys of a standby have all writes that its source has answered.
-    fn confirm_read(&self, deadline: Instant) -> BoxFuture<'_, Result<(), KvError>>;
+    fn confirm_read(&self, deadline: Instant) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Returns the time by which a revision of a standby may be behind its source, if that is known.
     fn lag(&self, revision: u64) -> Option<Duration>;
@@ -46,7 +47,7 @@ impl Running {
         consistency: Consistency,
         deadline: Instant,
         read: &(impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync),
-    ) -> Result<Read<T>, KvError> {
+    ) -> Result<Read<T>, Error> {
         check_readable(&self.node)?;
         if consistency == Consistency::Linearizable {
             self.hook.confirm_read(deadline).await?;
@@ -95,12 +96,12 @@ impl Running {
 ///
 /// # Errors
 /// Fails if the cluster is fenced, or is a standby without a whole copy.
-pub fn check_readable(node: &Node<KvMachine>) -> Result<(), KvError> {
+pub fn check_readable(node: &Node<KvMachine>) -> Result<(), Error> {
     node.look(|rows, _| unreadable(rows)).map_or(Ok(()), Err)
 }
 
 /// Returns the error for any read of these rows, if there is one.
-fn unreadable(rows: &dyn VersionsRead) -> Option<KvError> {
+fn unreadable(rows: &dyn VersionsRead) -> Option<Error> {
     match standby::role(rows)? {
         Standby::Fenced => Some(refusal::fenced()),
         Standby::Follows => {

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
-use kv_client_protocol::api::{AuthError, ChangeError, KvError, Standby, no_lease};
+use kv_client_protocol::api::{AuthError, ChangeError, Increments, KvError, Standby, no_lease};
 use kv_client_requests::{Refusal, Token, TokenError};
+use kv_server_machine::alarms::Alarm;
 use kv_server_machine::rights::Denied;
 
 /// Reason why a request was not served. It had no effect, unless [`Error::is_definite`] is false.
@@ -22,6 +23,17 @@ pub enum Error {
     LeaseNotFound(u64),
     /// A new lease cannot have this id.
     LeaseExists(u64),
+    /// The cluster leaves the request to another one.
+    Standby {
+        /// Its role.
+        role: Standby,
+        /// End of the sentence, which begins with the role.
+        rest: String,
+    },
+    /// This alarm stops the write.
+    Alarm(Alarm),
+    /// An increment contradicts itself, has found no number, or would overflow. The text says which.
+    Increment(&'static str),
     /// The text is not the token of a write.
     NoToken(TokenError),
     /// This HTTP server cannot serve the request. The text says what to do instead.
@@ -36,6 +48,11 @@ impl Error {
     /// Creates the error for a client that lacks a right. `details` says which.
     pub fn denied(details: impl Into<String>) -> Self {
         Self::Auth { error: AuthError::PermissionDenied, details: Some(details.into()) }
+    }
+
+    /// Creates the error of a standby, or of a fenced cluster.
+    pub fn standby(role: Standby, rest: impl Into<String>) -> Self {
+        Self::Standby { role, rest: rest.into() }
     }
 
     /// Creates the error for a failure of the node's disk.
@@ -64,13 +81,15 @@ impl Error {
     /// Returns whether the same request would be refused again.
     pub fn is_final(&self) -> bool {
         // The other cluster may serve it, or this one after the switch.
-        let is_standby = matches!(self, Self::Store(error) if Standby::of(error).is_some());
-        !is_standby && Refusal::from(self.clone()).is_final()
+        !matches!(self, Self::Standby { .. }) && Refusal::from(self.clone()).is_final()
     }
 
     /// Returns the reason as one word, for programs (listed in docs/reference/json.md).
     pub fn code(&self) -> &'static str {
-        Refusal::from(self.clone()).code()
+        match self {
+            Self::Increment(_) => "rejected",
+            _ => Refusal::from(self.clone()).code(),
+        }
     }
 }
 
@@ -101,6 +120,9 @@ impl From<Error> for KvError {
             Error::Unreachable(_) => return Self::NoQuorum,
             Error::Auth { error, details: None } => return error.into(),
             Error::Auth { error, details: Some(details) } => return error.because(details),
+            Error::Standby { role, rest } => return role.error(rest),
+            Error::Alarm(alarm) => alarm.sentence().to_owned(),
+            Error::Increment(why) => return Increments::denial(why),
             Error::LeaseNotFound(lease) => no_lease(lease),
             Error::LeaseExists(lease) => {
                 format!("the id {lease:x} is not free: a lease has it, or the store gives it itself")

@@ -149,23 +149,45 @@ impl Increments {
     /// # Errors
     /// [`KvError::TooManyKeys`], or [`KvError::Denied`] if they contradict themselves or their transaction.
     pub fn check(&self, transaction: &Transaction, options: Option<&TxnOptions>) -> Result<(), KvError> {
-        let invalid = |reason: &str| KvError::Denied { reason: format!("{}: {reason}", Denial::INCREMENT) };
+        self.check_count()?;
+        if let Some(why) = self.contradiction(transaction, options) {
+            return Err(Self::denial(why));
+        }
+        self.ttl_ms().map_or(Ok(()), check_ttl)
+    }
+
+    /// Checks their number.
+    ///
+    /// # Errors
+    /// [`KvError::TooManyKeys`].
+    pub fn check_count(&self) -> Result<(), KvError> {
         if self.0.len() > Self::COUNT_MAX {
             return Err(KvError::TooManyKeys { count: self.0.len() as u64, max: Self::COUNT_MAX as u64 });
         }
+        Ok(())
+    }
+
+    /// Returns the way in which they contradict themselves or their transaction, if they do.
+    pub fn contradiction(
+        &self,
+        transaction: &Transaction,
+        options: Option<&TxnOptions>,
+    ) -> Option<&'static str> {
         if self.0.iter().filter_map(|it| it.min.zip(it.max)).any(|(min, max)| min > max) {
-            return Err(invalid("the minimum is above the maximum"));
+            return Some("the minimum is above the maximum");
         }
 
-        let Some(ttl_ms) = self.ttl_ms() else { return Ok(()) };
+        let ttl_ms = self.ttl_ms()?;
         let times_differ = self.0.iter().filter_map(|it| it.ttl_ms).any(|other| other != ttl_ms);
         if times_differ || transaction.grant_ms.is_some() {
-            return Err(invalid("a transaction can have only one time to live"));
+            return Some("a transaction can have only one time to live");
         }
-        if options.is_some() {
-            return Err(invalid("a time to live cannot be combined with terms"));
-        }
-        check_ttl(ttl_ms)
+        options.map(|_| "a time to live cannot be combined with terms")
+    }
+
+    /// Returns the error that clients recognize as [`Denial::Increment`].
+    pub fn denial(why: &str) -> KvError {
+        KvError::Denied { reason: format!("{}: {why}", Denial::INCREMENT) }
     }
 
     /// Describes the failure of condition `number`, if that is a bound and not one of the `condition_count` others.

@@ -1,5 +1,6 @@
 //! What `cp` and `mv` print.
 
+use kv_client::json::WriteObject;
 use kv_client::{Outcome, Reason};
 use serde::Serialize;
 
@@ -7,7 +8,7 @@ use super::names::Names;
 use super::plan::{Entry, Found, Mode, Plan, Unplanned};
 use crate::cli::common::context::Context;
 use crate::cli::common::write;
-use crate::cli::io::output::{WriteObject, note, print_json, print_line};
+use crate::cli::io::output::{note, print_json, print_line};
 use crate::cli::transfer::bulk::{self, Account, AccountObject, KeyLine, counted};
 use crate::cli::transfer::formats::quoted;
 use crate::cli::usage::patterns;

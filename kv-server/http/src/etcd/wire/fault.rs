@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use hyper::StatusCode;
-use kv_client::api::{AuthError, KvError, Standby};
+use kv_client::api::{AuthError, KvError};
 use kv_client::{Reason, Refusal, Token};
 use kv_server_machine::alarms::Alarm;
 use kv_server_node::types::txn::TxnError;
@@ -305,6 +305,21 @@ impl From<Error> for Fault {
             // Clients compare the text of this error to replace a lease that has ended.
             Error::LeaseNotFound(_) => Self::lease_not_found(),
             Error::LeaseExists(_) => Self::lease_exists(),
+            // Clients keep their leases and watches after this code, and try another endpoint.
+            Error::Standby { role, ref rest } => Self::explained(
+                Code::Unavailable,
+                format!("etcdserver: {} {rest}", role.beginning()),
+                error.to_string(),
+            ),
+            Error::Alarm(Alarm::NoSpace) => Self::explained(
+                Code::ResourceExhausted,
+                "etcdserver: mvcc: database space exceeded",
+                error.to_string(),
+            ),
+            Error::Alarm(Alarm::Corrupt) => {
+                Self::explained(Code::DataLoss, "etcdserver: corrupt cluster", error.to_string())
+            }
+            Error::Increment(_) => KvError::from(error).into(),
             Error::NoToken(_) => Self::invalid(error.to_string()),
             Error::Unsupported(advice) => Self::new(Code::Unimplemented, advice),
             Error::Unreachable(detail) => Self::new(Code::Unavailable, format!("etcdserver: {detail}")),
@@ -360,15 +375,7 @@ impl From<KvError> for Fault {
             | KvError::Disk { .. } => (Code::Unavailable, None),
             // Only a read ends with this error; a write has a token then.
             KvError::Unknown => (Code::Unavailable, None),
-            // Clients keep their leases and watches after this code, and try another endpoint.
-            KvError::Denied { reason } if Standby::of(&error).is_some() => {
-                (Code::Unavailable, Some(reason.as_str()))
-            }
-            KvError::Denied { .. } => match Alarm::of(&error) {
-                Some(Alarm::NoSpace) => (Code::ResourceExhausted, Some("mvcc: database space exceeded")),
-                Some(Alarm::Corrupt) => (Code::DataLoss, Some("corrupt cluster")),
-                None => (Code::FailedPrecondition, None),
-            },
+            KvError::Denied { .. } => (Code::FailedPrecondition, None),
             // The answer to the write was received before. It says nothing about its effect.
             KvError::Stale => (Code::Internal, None),
         };

@@ -17,6 +17,7 @@ use rpc_core::runtime::{Instant, Runtime};
 use tokio::sync::Semaphore;
 
 use crate::replica::refusal;
+use crate::types::Error;
 
 /// Limits on the answers that are being sent.
 pub(crate) struct Turns {
@@ -50,11 +51,11 @@ impl Turns {
     ///
     /// # Errors
     /// Fails if `read` does, or with [`KvError::Busy`] if its turn did not come before the deadline.
-    pub(crate) async fn serve<T: AnswerSize, F: Future<Output = Result<T, KvError>>>(
+    pub(crate) async fn serve<T: AnswerSize, F: Future<Output = Result<T, Error>>>(
         &self,
         deadline: Instant,
         read: impl Fn() -> F,
-    ) -> Result<T, KvError> {
+    ) -> Result<T, Error> {
         let mut has_turn = false;
         loop {
             let answer = read().await?;

@@ -59,9 +59,7 @@ fn outcome(record: &Record) -> Result<Compaction, Error> {
         Some(TransactionAnswer::Refused(Rejection::Compacted)) => Ok(Compaction::Passed),
         Some(TransactionAnswer::Refused(Rejection::FutureRevision)) => Ok(Compaction::Future),
         Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
-        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => {
-            Err(proposal::too_late(standby).into())
-        }
+        Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
         // Only this node has the name of the write, so it was not rolled back. A newer version encoded the result.
         _ => Err(KvError::Unknown.into()),
     }

@@ -15,6 +15,7 @@ use crate::replica::memory_budget::{self, MemoryBudget};
 use crate::replica::quotas::{ActiveQuota, PrefixQuota, PrefixQuotas, QuotaUse};
 use crate::replica::workers::Workers;
 use crate::service::{Running, aside};
+use crate::types::Error;
 
 /// The parts of a node that decide whether a write has space.
 #[derive(Clone, Copy)]
@@ -108,7 +109,7 @@ impl<'a> Limit<'a> {
     }
 
     /// Returns the error for a write that does not fit, and tells the operator.
-    pub(super) async fn refuse(self, space: Space<'_>, usage: Usage, deadline: Instant) -> KvError {
+    pub(super) async fn refuse(self, space: Space<'_>, usage: Usage, deadline: Instant) -> Error {
         let reason = match self {
             Self::Prefix { active, unit, max } => {
                 let prefix = terminal::line(&active.quota.prefix);
@@ -122,9 +123,9 @@ impl<'a> Limit<'a> {
                 )
             }
             Self::Store => return space.store_quota.raise_alarm(space.running, deadline).await,
-            Self::Index => return space.no_memory(usage),
+            Self::Index => return space.no_memory(usage).into(),
         };
-        KvError::Denied { reason }
+        KvError::Denied { reason }.into()
     }
 }
 

@@ -121,7 +121,7 @@ struct Estimate {
 }
 
 impl ExactCheck<'_> {
-    async fn reserve(mut self) -> Result<Reservation, KvError> {
+    async fn reserve(mut self) -> Result<Reservation, Error> {
         let Self { space, write, deadline, .. } = self;
         // All writes take the limits in this order, so no two wait for each other's charges.
         let quotas = space.prefix_quotas.all();
@@ -146,7 +146,7 @@ impl ExactCheck<'_> {
     }
 
     /// Charges the write to one limit, or refuses it. Returns `None` if it passes without a charge.
-    async fn charge(&mut self, limit: Limit<'_>) -> Result<Option<Charge>, KvError> {
+    async fn charge(&mut self, limit: Limit<'_>) -> Result<Option<Charge>, Error> {
         let Self { space, deadline, .. } = *self;
         // Overwrites do not queue behind the writes that wait for space.
         if let Demand { needed: None, charge: 0 } = self.demand(limit)? {

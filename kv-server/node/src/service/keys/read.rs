@@ -22,6 +22,7 @@ use rpc_core::runtime::Instant;
 use crate::replica::refusal;
 use crate::service::Running;
 use crate::service::admit::access;
+use crate::types::Error;
 
 impl Running {
     /// Reads keys. Only the reads of a standby go on to the [hook](crate::service::hook).
@@ -33,7 +34,7 @@ impl Running {
         consistency: Consistency,
         deadline: Instant,
         read: impl Fn(&dyn VersionsRead) -> io::Result<T> + Sync,
-    ) -> Result<Read<T>, KvError> {
+    ) -> Result<Read<T>, Error> {
         let unless_standby =
             |rows: &dyn VersionsRead| standby::role(rows).is_none().then(|| read(rows)).transpose();
         let found = self.node.load_versions(consistency, deadline, unless_standby).await;
@@ -49,7 +50,7 @@ impl Running {
     ///
     /// # Errors
     /// As [`Running::read`].
-    pub async fn catch_up(&self, deadline: Instant) -> Result<(), KvError> {
+    pub async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
         self.read(Consistency::Linearizable, deadline, |_| Ok(())).await.map(drop)
     }
 }
@@ -61,7 +62,7 @@ pub(super) fn one_key(
     size_max: usize,
     consistency: Consistency,
     deadline: Instant,
-) -> impl Future<Output = Result<Read<Option<Item>>, KvError>> {
+) -> impl Future<Output = Result<Read<Option<Item>>, Error>> {
     running.read(consistency, deadline, move |rows| {
         let Some(found) = keys::find(rows, key, rows.span().newest)? else { return Ok(None) };
         let value = (found.version.size as usize <= size_max).then(|| found.value(rows)).transpose()?;
@@ -73,7 +74,7 @@ pub(crate) async fn get(
     running: &Running,
     request: GetRequest,
     deadline: Instant,
-) -> Result<GetReply, KvError> {
+) -> Result<GetReply, Error> {
     let GetRequest { key, consistency } = request;
     let Read { value, revision, age: of } =
         one_key(running, &key, usize::MAX, consistency.into(), deadline).await?;
@@ -85,11 +86,11 @@ pub(crate) async fn range(
     running: Running,
     request: RangeRequest,
     deadline: Instant,
-) -> Result<RangeReply, KvError> {
+) -> Result<RangeReply, Error> {
     // The next page would begin at the same key, and a caller that continues would never finish. Without
     // values, it is a valid request: clients use it to get the revision.
     if request.limit == 0 && request.values {
-        return Err(no_limit());
+        return Err(no_limit().into());
     }
     let RangeRequest { keys, limit, values, consistency } = request;
     let page = |rows: &dyn VersionsRead| {
@@ -108,10 +109,10 @@ pub(crate) async fn read(
     running: Running,
     request: ReadRequest,
     deadline: Instant,
-) -> Result<ReadReply, KvError> {
+) -> Result<ReadReply, Error> {
     let ReadRequest { keys, at, limit, what, consistency } = request;
     if limit == 0 && what != Wanted::Keys {
-        return Err(no_limit());
+        return Err(no_limit().into());
     }
     if let Some(at) = at {
         // Boxed so that the frequent requests are small.
@@ -154,7 +155,7 @@ pub(crate) async fn versions(
     running: &Running,
     request: VersionsRequest,
     deadline: Instant,
-) -> Result<HistoryReply, KvError> {
+) -> Result<HistoryReply, Error> {
     let VersionsRequest { key, before, limit } = request;
     if let Some(At { cluster: Some(cluster), .. }) = before {
         running.check_lineage(cluster)?;
@@ -212,7 +213,7 @@ pub(crate) fn writer(written: &Written) -> Option<String> {
 }
 
 /// Waits until this node has applied a revision. It asks the leader if it has not reached it yet.
-pub(crate) async fn reach(running: &Running, at: At, deadline: Instant) -> Result<(), KvError> {
+pub(crate) async fn reach(running: &Running, at: At, deadline: Instant) -> Result<(), Error> {
     if let Some(cluster) = at.cluster {
         running.check_lineage(cluster)?;
     }
@@ -226,11 +227,12 @@ pub(crate) async fn reach(running: &Running, at: At, deadline: Instant) -> Resul
     }
     Err(KvError::Denied {
         reason: format!("revision {} does not exist yet; the newest is {newest}", at.revision),
-    })
+    }
+    .into())
 }
 
 /// Waits until this node has applied a revision that its cluster has committed, even if that is fenced by now.
-pub(crate) async fn reach_own(running: &Running, revision: u64, deadline: Instant) -> Result<(), KvError> {
+pub(crate) async fn reach_own(running: &Running, revision: u64, deadline: Instant) -> Result<(), Error> {
     if running.node.look(|rows, _| rows.span().newest) < revision {
         access::catch_up(&running.node, deadline).await?;
     }

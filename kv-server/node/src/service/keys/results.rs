@@ -70,7 +70,7 @@ pub(crate) async fn settled(
     increments: &Increments,
     compacted: u64,
     deadline: Instant,
-) -> Result<Settled, KvError> {
+) -> Result<Settled, Error> {
     let revision = record.revision;
     if record.verdict == Verdict::RolledBack {
         return Ok(Settled::Answered(CommitReply::RolledBack { revision }, Vec::new()));
@@ -108,7 +108,7 @@ pub(crate) async fn settled(
             | TransactionAnswer::AlarmsChanged(_)
             | TransactionAnswer::AuthChanged(_),
         )
-        | None => Err(KvError::Unknown),
+        | None => Err(KvError::Unknown.into()),
     }
 }
 
@@ -203,13 +203,19 @@ impl Results<'_> {
     }
 }
 
+const NOT_A_NUMBER: &str = "the value is not a decimal 64-bit integer without spaces or a line break";
+const OVERFLOW: &str = "the sum would overflow a signed 64-bit integer";
+
 /// Returns the error for a refusal.
 pub(crate) fn error(rejection: Rejection) -> Error {
     match rejection {
         Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
         Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
         Rejection::Denied(error) => error.into(),
-        Rejection::Standby(standby) => proposal::too_late(standby).into(),
+        Rejection::Standby(standby) => proposal::too_late(standby),
+        Rejection::Alarm(kind) => Error::Alarm(kind.into()),
+        Rejection::NotANumber => Error::Increment(NOT_A_NUMBER),
+        Rejection::Overflow => Error::Increment(OVERFLOW),
         other => KvError::Denied { reason: sentence(other) }.into(),
     }
 }
@@ -241,10 +247,8 @@ pub(crate) fn sentence(refused: Rejection) -> String {
         Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
         Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
         Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
-        Rejection::NotANumber => {
-            format!("{}: the value is not a decimal 64-bit integer without spaces or a line break", Denial::INCREMENT)
-        }
-        Rejection::Overflow => format!("{}: the sum would overflow a signed 64-bit integer", Denial::INCREMENT),
+        Rejection::NotANumber => format!("{}: {NOT_A_NUMBER}", Denial::INCREMENT),
+        Rejection::Overflow => format!("{}: {OVERFLOW}", Denial::INCREMENT),
         Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
     }
 }

@@ -16,6 +16,7 @@ use rpc_core::runtime::Instant;
 use super::limits::Space;
 use crate::service::admit::access;
 use crate::service::{Running, hook};
+use crate::types::Error;
 
 impl Space<'_> {
     /// Returns the quotas that enclose a prefix or lie within it, if the client may read their keys.
@@ -48,13 +49,13 @@ pub(in crate::service) async fn count(
     running: Running,
     request: SpaceRequest,
     deadline: Instant,
-) -> Result<SpaceReply, KvError> {
+) -> Result<SpaceReply, Error> {
     let present =
         |rows: &dyn VersionsRead| keys::has_plain(rows, b"", None).map(|has| (rows.span().newest, has));
     let (revision, has_plain) = running.read(Consistency::Linearizable, deadline, present).await?.value;
     if has_plain {
         let reason = "some keys are still being moved to a new format: try again in a moment";
-        return Err(KvError::Denied { reason: reason.to_owned() });
+        return Err(KvError::Denied { reason: reason.to_owned() }.into());
     }
 
     let mut ranking = Ranking {

@@ -14,6 +14,7 @@ use crate::replica::in_flight::{Charge, InFlight, Usage};
 use crate::replica::proposal;
 use crate::service::Running;
 use crate::service::admit::access;
+use crate::types::Error;
 
 /// Limit of the size of all keys and values.
 #[derive(Default)]
@@ -79,7 +80,7 @@ impl Quota {
     }
 
     /// Raises the alarm NOSPACE, and returns its error. If that fails, the next refused write tries again.
-    pub(crate) async fn raise_alarm(&self, running: &Running, deadline: Instant) -> KvError {
+    pub(crate) async fn raise_alarm(&self, running: &Running, deadline: Instant) -> Error {
         let node = &running.node;
         if !node.look(|rows, _| alarms::is_raised(rows, Kind::NoSpace)) {
             let member = node.member_id(node.status().id);
@@ -89,7 +90,7 @@ impl Quota {
                 let _ = access::catch_up(node, deadline).await;
             }
         }
-        Alarm::NoSpace.error()
+        Error::Alarm(Alarm::NoSpace)
     }
 }
 
@@ -98,7 +99,7 @@ pub(in crate::service) async fn submit(
     running: &Running,
     change: Change,
     deadline: Instant,
-) -> Result<bool, KvError> {
+) -> Result<bool, Error> {
     let command = TransactionCommand::Alarms(change)
         .encode()
         .map_err(|error| KvError::Disk { reason: error.to_string() })?;
@@ -106,6 +107,6 @@ pub(in crate::service) async fn submit(
     match TransactionAnswer::decode(&record.detail) {
         Some(TransactionAnswer::AlarmsChanged(has_changed)) => Ok(has_changed),
         Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
-        _ => Err(KvError::Unknown),
+        _ => Err(KvError::Unknown.into()),
     }
 }

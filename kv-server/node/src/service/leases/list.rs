@@ -4,19 +4,20 @@ use std::io;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use kv_client_protocol::api::{At, KvError, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
+use kv_client_protocol::api::{At, Lease, LeasesReply, LeasesRequest, PAGE_KEYS_MAX};
 use kv_server_machine::{CHANGED_KEYS_MAX, lease, standby};
 use raft_node::machine::VersionsRead;
 use raft_node::outcome::Read;
 use rpc_core::runtime::Instant;
 
 use crate::service::Running;
+use crate::types::Error;
 
 pub(crate) async fn list(
     running: &Running,
     request: LeasesRequest,
     deadline: Instant,
-) -> Result<LeasesReply, KvError> {
+) -> Result<LeasesReply, Error> {
     let LeasesRequest { from, limit, keys, consistency } = request;
     let limit = limit.clamp(1, PAGE_KEYS_MAX) as usize;
     let page = |rows: &dyn VersionsRead| {

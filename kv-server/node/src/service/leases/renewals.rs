@@ -195,9 +195,7 @@ impl Proposer {
                 .map(|at| bits.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1))
                 .collect()),
             Some(TransactionAnswer::Refused(Rejection::Denied(error))) => Err(error.into()),
-            Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => {
-                Err(proposal::too_late(standby).into())
-            }
+            Some(TransactionAnswer::Refused(Rejection::Standby(standby))) => Err(proposal::too_late(standby)),
             _ => Err(KvError::Unknown.into()),
         }
     }

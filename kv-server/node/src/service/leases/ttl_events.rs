@@ -2,9 +2,7 @@
 
 use std::io;
 
-use kv_client_protocol::api::{
-    At, ChangeId, KeyRange, KvError, Login, TtlEvent, TtlEventsReply, TtlEventsRequest,
-};
+use kv_client_protocol::api::{At, ChangeId, KeyRange, Login, TtlEvent, TtlEventsReply, TtlEventsRequest};
 use kv_server_machine::lease::EXPIRY_WRITER;
 use kv_server_machine::{compaction, row_key, standby};
 use raft_node::machine::VersionsRead;
@@ -14,6 +12,7 @@ use rpc_core::runtime::Instant;
 use crate::service::Running;
 use crate::service::admit::access::may_read_range;
 use crate::service::keys::read::reach;
+use crate::types::Error;
 
 /// Returns an event for each change. A key that the client may not read is no error, because a client that may only
 /// write would then cause a denial with each command.
@@ -22,7 +21,7 @@ pub(crate) async fn find(
     login: Login,
     request: TtlEventsRequest,
     deadline: Instant,
-) -> Result<TtlEventsReply, KvError> {
+) -> Result<TtlEventsReply, Error> {
     let TtlEventsRequest { cluster, changes } = request;
     let revision = changes.iter().map(|change| change.revision).max().unwrap_or_default();
     reach(&running, At { cluster, revision }, deadline).await?;

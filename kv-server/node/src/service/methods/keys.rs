@@ -218,7 +218,7 @@ impl Service {
         let work = async {
             let reply = aside(&self.workers, space::count(running.clone(), request, deadline)).await?;
             let quotas = self.space(running).quotas_around(&login, &range.from).await?;
-            Ok::<_, KvError>(SpaceReply { quotas, ..reply })
+            Ok::<_, Error>(SpaceReply { quotas, ..reply })
         };
         admitted.serve(work).await
     }

@@ -226,7 +226,7 @@ fn changed(record: &Record) -> Result<AuthChanged, Error> {
         }
         (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Denied(error)))) => Err(error.into()),
         (Verdict::Applied, Some(TransactionAnswer::Refused(Rejection::Standby(standby)))) => {
-            Err(proposal::too_late(standby).into())
+            Err(proposal::too_late(standby))
         }
         // Nobody resolves a change while it is sent. Its answer is then the outcome.
         _ => Err(KvError::Unknown.into()),

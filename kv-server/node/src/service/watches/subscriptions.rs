@@ -284,7 +284,7 @@ impl Subscriber {
     /// Checks that the changes have not moved to another cluster, where the client must continue.
     fn check_fence(&self) -> Result<(), Error> {
         match self.hub.node.look(|rows, _| standby::role(rows)) {
-            Some(Standby::Fenced) => Err(fenced().into()),
+            Some(Standby::Fenced) => Err(fenced()),
             Some(Standby::Follows) | None => Ok(()),
         }
     }

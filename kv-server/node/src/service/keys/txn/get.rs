@@ -1,6 +1,6 @@
 //! Range that asks for the present value of one key. One look at the state answers it, without a pin or memory for pages.
 
-use kv_client_protocol::api::{KvError, Wanted};
+use kv_client_protocol::api::Wanted;
 use kv_server_machine::txn::{Op, Range, Txn, is_one_key};
 use raft_node::outcome::{Consistency, Read};
 use rpc_core::runtime::Instant;
@@ -8,6 +8,7 @@ use rpc_core::runtime::Instant;
 use super::selection::FREE_SIZE;
 use crate::service::Running;
 use crate::service::keys::read;
+use crate::types::Error;
 use crate::types::txn::{Branch, Done, Listing, Performed, Ranged};
 
 /// Returns the key of a transaction that is such a range.
@@ -36,7 +37,7 @@ pub(super) async fn answer(
     key: &[u8],
     consistency: Consistency,
     deadline: Instant,
-) -> Result<Option<Performed>, KvError> {
+) -> Result<Option<Performed>, Error> {
     let size_max = FREE_SIZE.saturating_sub(key.len());
     let Read { value: found, revision, .. } =
         read::one_key(running, key, size_max, consistency, deadline).await?;
