@@ -68,11 +68,9 @@ use serde::de::DeserializeOwned;
 
 pub use self::kind::Kind;
 pub use self::once::Once;
-#[doc(hidden)]
 pub use self::operator::cancel::Cancellation;
 pub use self::operator::find::{FlowFilter, FlowSearch};
 pub use self::operator::info::{FlowInfo, FlowState, FlowStatus, FoundFlow, StepInfo, StepState};
-#[doc(hidden)]
 pub use self::operator::object::FlowObject;
 pub use self::operator::operate::OperateError;
 pub use self::operator::page::FlowPage;
@@ -357,7 +355,6 @@ impl Flows {
     }
 
     /// As [`Flows::cancel`], and returns what happens to the flow next.
-    #[doc(hidden)]
     pub async fn cancel_and_report(&self, id: &str, reason: &str) -> Result<Cancellation, OperateError> {
         cancel::cancel(&self.shared.worker.store, id, reason).await
     }

@@ -103,7 +103,6 @@ impl Timers {
 
     /// Returns these timers, or longer ones with which a follower waits at least `timeout` for a silent leader. The
     /// warning of [`Timers::for_round_trip`] applies.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_election_timeout(self, timeout: Duration) -> Self {
         // The silence begins up to one heartbeat after the last one.

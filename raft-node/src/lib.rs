@@ -40,18 +40,15 @@ pub mod probe;
 mod repair;
 mod requests;
 mod service;
-#[doc(hidden)]
 pub mod startup;
 mod state;
 mod storage;
 
 pub use config::NodeConfig;
 pub use network::resolver;
-#[doc(hidden)]
 pub use node::rescue::Rescue;
 pub use node::{Boot, Node};
 pub use observe::{measure, spans, status};
-#[doc(hidden)]
 pub use observe::{minute, timings};
 pub use outcome::{ChangeError, RosterError};
 #[doc(inline)]
@@ -63,7 +60,6 @@ pub use raft_types::{
     FindError, Learner, MemberChange, Profile, Roster, RosterChange, RosterMember, SnapshotProgress,
 };
 pub use requests::backup;
-#[doc(hidden)]
 pub use state::cluster_size::ClusterSize;
 pub use state::levels::SERVING_LEVEL;
 pub use state::{machine, mvcc, snapshot};

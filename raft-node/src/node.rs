@@ -101,7 +101,6 @@ impl<S: StateMachine> Boot<S> {
     ///
     /// # Errors
     /// As [`Boot::open`].
-    #[doc(hidden)]
     pub async fn open_with(
         runtime: Runtime,
         disk: Disk,
@@ -148,7 +147,6 @@ impl<S: StateMachine> Boot<S> {
     }
 
     /// Counts repairs that were made before this start.
-    #[doc(hidden)]
     pub fn count_repairs(&self, count: u64) {
         self.lifecycle.engine.damage().count_repairs(count);
     }
@@ -232,7 +230,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the evidence of whether the cluster can rely on this node. Does not touch the disk.
-    #[doc(hidden)]
     pub fn condition(&self) -> Condition {
         self.lifecycle.condition()
     }
@@ -250,13 +247,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the last leaders that this process has seen, oldest first.
-    #[doc(hidden)]
     pub fn elections(&self) -> Vec<crate::status::Election> {
         self.lifecycle.findings.elections(self.lifecycle.runtime.now())
     }
 
     /// Returns the address at which this node calls the member `id`.
-    #[doc(hidden)]
     pub fn member_address(&self, id: u64) -> Option<SocketAddr> {
         let running = self.lifecycle.running()?;
         let member = running.member(id)?;
@@ -269,7 +264,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the id of this node once it is a member, and the last term in which it knew a leader. Cheap.
-    #[doc(hidden)]
     pub fn id_and_led_term(&self) -> Option<(u64, u64)> {
         let running = self.lifecycle.running()?;
         let metrics = running.metrics.borrow_watched();
@@ -279,7 +273,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the IP address for the address of a member (`host:port`), if this node has resolved it.
-    #[doc(hidden)]
     pub fn address_of(&self, address: &str) -> Option<SocketAddr> {
         self.lifecycle.running()?.network.address_of(address)
     }
@@ -329,7 +322,6 @@ impl<S: StateMachine> Node<S> {
 
     /// Takes a sample for [`Node::member_traffic`]. Call it about once a second: a connection that is closed loses its
     /// bytes since the last sample.
-    #[doc(hidden)]
     pub fn sample_member_traffic(&self) {
         if let Some(running) = self.lifecycle.running() {
             running.network.sample_traffic();
@@ -337,25 +329,21 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the traffic with the other members up to the last sample, by their ids.
-    #[doc(hidden)]
     pub fn member_traffic(&self) -> BTreeMap<u64, MemberTraffic> {
         self.lifecycle.running().map(|running| running.network.traffic.read()).unwrap_or_default()
     }
 
     /// Returns the smoothed round trip times to the connected members, by their ids. Only a leader's are all current.
-    #[doc(hidden)]
     pub fn member_round_trips(&self) -> BTreeMap<u64, Duration> {
         self.lifecycle.running().map(|running| running.network.member_round_trips()).unwrap_or_default()
     }
 
     /// Returns the recent times of syncs, rounds and writes.
-    #[doc(hidden)]
     pub fn timings(&self) -> &Timings {
         self.lifecycle.log.timings()
     }
 
     /// Returns the number of versioned rows that exist, in constant time.
-    #[doc(hidden)]
     pub fn row_count(&self) -> usize {
         self.lifecycle.engine.row_count()
     }
@@ -374,7 +362,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the id of the leader if it refuses writes because its disk is full, and says so until `deadline`.
-    #[doc(hidden)]
     pub async fn full_leader(&self, deadline: Instant) -> Option<u64> {
         self.enter(full_leader(&self.lifecycle.space, self.lifecycle.running()?, deadline)).await
     }
@@ -389,7 +376,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Sets the time between the beginnings of two passes in which the node reads all its data again. Default: a day.
-    #[doc(hidden)]
     pub fn set_scrub_interval(&self, interval: Duration) {
         *self.lifecycle.options.scrub_interval.lock() = Some(interval);
     }
@@ -596,7 +582,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the size in bytes of the keys and values of the versioned rows that exist.
-    #[doc(hidden)]
     pub fn content_size(&self) -> u64 {
         self.lifecycle.engine.content_size()
     }
@@ -614,20 +599,17 @@ impl<S: StateMachine> Node<S> {
 
     /// As [`Node::limit_history`], for the age alone. The history then still keeps its last minutes beyond the
     /// default size.
-    #[doc(hidden)]
     pub fn limit_history_age(&self, age_ms_max: u64) {
         let _ = self.lifecycle.options.history.age_ms_max.set(age_ms_max);
     }
 
     /// Sets the memory in bytes that this node has for the last minutes of the history. Only the first call has an
     /// effect. Default: 128 MiB.
-    #[doc(hidden)]
     pub fn limit_history_memory(&self, memory_max: u64) {
         let _ = self.lifecycle.options.history.memory_max.set(memory_max);
     }
 
     /// Returns the size of the history, and what limits it.
-    #[doc(hidden)]
     pub fn history_use(&self) -> HistoryUse {
         self.lifecycle.engine.history_use()
     }
@@ -638,7 +620,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the level that [`Boot::hold_level`] has set.
-    #[doc(hidden)]
     pub fn level_hold(&self) -> Option<u8> {
         self.lifecycle.options.level_hold.get().copied()
     }
@@ -651,7 +632,6 @@ impl<S: StateMachine> Node<S> {
 
     /// Makes large requests of clients wait at their senders, or ends that. For a service that holds many writes
     /// which it has not proposed yet.
-    #[doc(hidden)]
     pub fn hold_clients(&self, are_held: bool) {
         self.proposals.capacity.set_backlog(are_held);
     }
@@ -692,7 +672,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if the disk does.
-    #[doc(hidden)]
     pub fn read_applied<T>(
         &self,
         read: impl FnOnce(&dyn VersionsRead) -> std::io::Result<T>,
@@ -701,13 +680,11 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Makes stale reads include a write that another node has just answered for this one, outside [`Node::write`].
-    #[doc(hidden)]
     pub fn note_relayed_write(&self) {
         self.proposals.own_writes.note_unplaced(self.lifecycle.runtime.boot_time());
     }
 
     /// Returns the revision that a stale read will have at least. This node may not have applied it yet.
-    #[doc(hidden)]
     pub fn stale_revision(&self) -> u64 {
         self.proposals.own_writes.revision(&self.lifecycle)
     }
@@ -746,7 +723,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Pins the revision of the state that this node has applied. Must not be called inside a read.
-    #[doc(hidden)]
     pub fn pin(&self) -> Pin {
         self.lifecycle.engine.pin()
     }
@@ -755,7 +731,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if the revision is not in the history.
-    #[doc(hidden)]
     pub fn pin_at(&self, revision: u64) -> Result<Pin, Compacted> {
         self.lifecycle.engine.pin_at(revision)
     }
@@ -765,7 +740,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if some of the changes are not known.
-    #[doc(hidden)]
     pub fn pin_changes_after(&self, revision: u64) -> Result<Pin, Compacted> {
         self.lifecycle.engine.pin_changes_after(revision)
     }
@@ -774,7 +748,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if the pin is lost, or if the disk failed. If a row on the disk is damaged, the node repairs it or stops.
-    #[doc(hidden)]
     pub fn read_pinned<T>(
         &self,
         pin: &Pin,
@@ -819,7 +792,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if too many callers are waiting.
-    #[doc(hidden)]
     pub async fn wait_applied(&self, index: u64) -> Result<(), WaitError> {
         self.lifecycle.engine.wait_applied(index).await
     }
@@ -882,7 +854,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if no quorum confirmed the freshness of the state in time, or if the disk failed.
-    #[doc(hidden)]
     pub async fn export(&self, deadline: Instant) -> Result<Export, ReadError> {
         self.enter(backup::export(&self.lifecycle, &self.proposals, deadline)).await
     }
@@ -891,7 +862,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if the disk does.
-    #[doc(hidden)]
     pub async fn export_own(&self) -> Result<Export, ReadError> {
         self.enter(async { self.lifecycle.engine.snapshots.export().await.map_err(ReadError::Disk) }).await
     }

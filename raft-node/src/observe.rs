@@ -1,9 +1,7 @@
 //! A node's reports about itself: metrics, traces and its status. These types know neither the storage nor the network.
 
 pub mod measure;
-#[doc(hidden)]
 pub mod minute;
 pub mod spans;
 pub mod status;
-#[doc(hidden)]
 pub mod timings;

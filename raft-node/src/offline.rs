@@ -22,7 +22,6 @@ use openraft::entry::RaftEntry;
 use openraft::storage::{RaftLogReader, RaftStateMachine};
 use rpc_core::runtime::Runtime;
 
-#[doc(hidden)]
 pub use self::salvage::{Losses, salvage, salvageable_end};
 use crate::disk::{Disk, Files};
 use crate::machine::StateMachine;
@@ -159,7 +158,6 @@ pub async fn inspect<S: StateMachine>(
 ///
 /// # Errors
 /// As [`inspect`].
-#[doc(hidden)]
 pub async fn history(
     runtime: &Runtime,
     copy: &Disk,
@@ -185,13 +183,11 @@ pub async fn history(
 }
 
 /// Returns how the cluster of a disk began, without opening it; `None` if that is not known.
-#[doc(hidden)]
 pub fn ancestry(files: &dyn Files) -> Option<Ancestry> {
     Identity::read(files).ok()??.ancestry
 }
 
 /// Facts about a disk that its identity alone gives.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Glance {
     /// Id in the configuration with which it was created.
@@ -220,7 +216,6 @@ pub struct Glance {
 ///
 /// # Errors
 /// Fails if the identity cannot be read.
-#[doc(hidden)]
 pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
     let Some(identity) = Identity::read(files).map_err(crate::storage::damaged)? else {
         return check_not_emptied(files).map(|()| None);
@@ -258,7 +253,6 @@ pub fn glance(files: &dyn Files) -> Result<Option<Glance>, StartError> {
 ///
 /// # Errors
 /// Fails if the disk fails, or was not just restored.
-#[doc(hidden)]
 pub async fn describe_restore(
     disk: &Disk,
     members: Vec<(u64, String)>,
@@ -282,7 +276,6 @@ pub async fn describe_restore(
 ///
 /// # Errors
 /// As [`describe_restore`].
-#[doc(hidden)]
 pub async fn describe_predecessor(disk: &Disk, predecessor: Predecessor) -> Result<(), StartError> {
     let mut identity = Identity::load(disk).map_err(crate::storage::damaged)?.ok_or_else(not_restored)?;
     identity.ancestry.as_mut().ok_or_else(not_restored)?.predecessor = Some(predecessor);
@@ -385,7 +378,6 @@ pub async fn import<S: StateMachine>(
 }
 
 /// Import whose commands arrive in steps, as [`import`].
-#[doc(hidden)]
 pub struct Importer<'a> {
     runtime: &'a Runtime,
     disk: &'a Disk,
@@ -548,7 +540,6 @@ async fn establish(
 }
 
 /// Returns the number of revisions that a cluster skips if it is founded at this time from a state at `revision`.
-#[doc(hidden)]
 pub fn revisions_to_skip(revision: u64, wall_ms: u64) -> u64 {
     let least = least_revision(wall_ms);
     if least == 0 {

@@ -32,11 +32,9 @@ pub const BUGS: [Bug; 24] = [
 ];
 
 /// Bugs of the real disk that the simulation finds.
-#[doc(hidden)]
 pub const JOURNAL_BUGS: &[Bug] = crate::disk::plant::SIMULATED;
 
 /// Bugs in the life of a node, which only an operator's acts reveal.
-#[doc(hidden)]
 pub const LIFECYCLE_BUGS: &[Bug] = &[
     CALLERS_IGNORED,
     RESTORE_UNASKED,
@@ -50,12 +48,10 @@ pub const LIFECYCLE_BUGS: &[Bug] = &[
 ];
 
 /// Bugs in what a node claims about itself, which only long faults reveal.
-#[doc(hidden)]
 pub const HEALTH_BUGS: &[Bug] =
     &[STALL_UNNOTICED, IDLE_DISK_UNPROBED, STALLED_LEADER_STAYS, LED_WITHOUT_QUORUM, VOTERS_UNCHECKED];
 
 /// Bugs in the handling of damaged data.
-#[doc(hidden)]
 pub const DAMAGE_BUGS: &[Bug] =
     &[COLD_DATA_UNREAD, DAMAGE_FORGOTTEN, SNAPSHOT_HIDES_DAMAGE, START_UNREPAIRED, DELETION_UNNOTICED];
 
@@ -71,7 +67,6 @@ pub(crate) const DELETION_UNNOTICED: Bug =
     Bug::new("deletion-unnoticed", "a node is healthy although its files were deleted");
 
 /// Bugs in the confirmation of reads.
-#[doc(hidden)]
 pub const WITNESS_BUGS: &[Bug] =
     &[WITNESS_OF_ANY_TERM, TWO_ARE_A_QUORUM, READ_BEFORE_OWN_COMMIT, REMOVED_LEADER_READS];
 

@@ -24,9 +24,7 @@ pub use self::cluster::admin::{
     LinkFault, Member, SnapshotBytes, SnapshotOffer, SnapshotPart, Status, TraceRequest, TraceSpan, Traced,
     Version,
 };
-#[doc(hidden)]
 pub use self::cluster::faults::{MemberFault, MemberFaults, MemberFaultsRequest};
-#[doc(hidden)]
 pub use self::cluster::follow::{
     Finding, FollowOrder, FollowPhase, FollowStatus, Following, InspectRequest, Inspected, NextPage,
     SourceConfig, SourceKind, Standby, Switched,
@@ -34,19 +32,14 @@ pub use self::cluster::follow::{
 pub use self::cluster::http::HttpAddress;
 pub use self::cluster::keys::{KeyUse, OLD_CLIENTS_MAX, OldClient, UserFile};
 pub use self::cluster::learners::Learners;
-#[doc(hidden)]
 pub use self::cluster::load::{
     ClientLoad, LoadCounts, MemberLoad, MemberTimes, PrefixLoad, RoundTrip, Timing, TraceSplit, TraceSplits,
 };
-#[doc(hidden)]
 pub use self::cluster::past::{BackupStatus, PastKey, PastPage, PastReply, PastRequest, Point};
 pub use self::cluster::roster::{RosterError, peer_address};
-#[doc(hidden)]
 pub use self::cluster::size::{CLUSTER_SIZE_MAX, JoinReply, JoinRequest, ResizeRequest, Resized};
-#[doc(hidden)]
 pub use self::cluster::unreachable::Unreachable;
 pub use self::keys::audit::{AuditReply, AuditRequest, AuditedChange, HistoryReply};
-#[doc(hidden)]
 pub use self::keys::changes_part::{PartReply, PartRequest};
 pub use self::keys::folders::{FolderEntry, Folders};
 pub use self::keys::history::{
@@ -54,17 +47,14 @@ pub use self::keys::history::{
     VersionsReply, VersionsRequest, Wanted,
 };
 pub use self::keys::increment::Increment;
-#[doc(hidden)]
 pub use self::keys::increment::{IncrementAnswer, IncrementRequest, IncrementWithRequest, Increments};
 pub use self::keys::options::{CommitWithRequest, TxnOptions};
 pub use self::keys::read::{Age, Entry, GetReply, GetRequest, KeyRange, RangeReply, RangeRequest, Versioned};
-#[doc(hidden)]
 pub use self::keys::space::{QuotaStatus, QuotasReply, SpaceChild, SpaceReply, SpaceRequest, SpaceUse};
 pub use self::keys::transaction::{
     Attach, BOUND_LEASE, Branch, CommitAnswer, CommitReply, CommitRequest, Condition, Operation,
     OperationResult, Performed, Relation, Test, Transaction,
 };
-#[doc(hidden)]
 pub use self::keys::wait::{Awaited, WaitReply, WaitRequest};
 pub use self::keys::watch::{KeyChange, WatchReply, WatchRequest};
 pub use self::keys::write::{
@@ -76,13 +66,11 @@ pub use self::leases::lease::{
     Lease, LeasesReply, LeasesRequest, RenewRequest, Renewed, check_ttl, no_lease,
 };
 pub use self::leases::lease_keys::{LeaseKeysReply, LeaseKeysRequest};
-#[doc(hidden)]
 pub use self::leases::ttl_events::{ChangeId, TTL_EVENTS_MAX, TtlEvent, TtlEventsReply, TtlEventsRequest};
 pub use auth::{
     ADDRESS, Access, AuthAnswer, AuthChange, AuthChangeRequest, AuthChanged, AuthError, AuthQuestion,
     AuthToken, CALLER, Caller, Credentials, LOGIN, Login, NAME_SIZE_MAX, PASSWORD_SIZE_MAX, Permission, ROOT,
 };
-#[doc(hidden)]
 pub use denial::Denial;
 pub use error::{Hint, KvError, Limited};
 pub use raft_types::{

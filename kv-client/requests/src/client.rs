@@ -119,7 +119,6 @@ impl Client {
     }
 
     /// As [`Client::acting_for`], for a client whose requests must not count for a later user of the same name.
-    #[doc(hidden)]
     #[must_use]
     pub fn acting_as(&self, login: Login) -> Self {
         Self { login, ..self.clone() }
@@ -322,7 +321,6 @@ impl Client {
     }
 
     /// Returns the endpoints that a request has tried which fails now. If none had an address, these are all.
-    #[doc(hidden)]
     pub fn tried_endpoints(&self) -> Vec<Endpoint> {
         let now = self.inner.runtime().now();
         // A request may end somewhat after its deadline.
@@ -388,7 +386,7 @@ impl Client {
         answer.ok_or_else(|| ledger.refusal(&self.tried_endpoints()))
     }
 
-    #[doc(hidden)]
+    /// Returns the runtime of its tasks and timers.
     pub fn runtime(&self) -> &Runtime {
         self.inner.runtime()
     }
@@ -403,7 +401,6 @@ impl Client {
     }
 
     /// Returns a random number below `limit`, which must not be 0.
-    #[doc(hidden)]
     pub fn random_below(&self, limit: u32) -> u32 {
         (self.inner.runtime().random_u64() % u64::from(limit)) as u32
     }
@@ -615,7 +612,6 @@ impl Write {
     }
 
     /// As [`Write::token`], for a caller that keeps the token to itself until the write has ended.
-    #[doc(hidden)]
     pub fn name(&self) -> Token {
         self.token
     }

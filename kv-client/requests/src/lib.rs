@@ -27,30 +27,24 @@ pub use client::commit::Commit;
 pub use client::increment::{Counted, Counting, Incremented};
 pub use client::store::{Changes, CommitOutcome};
 pub use client::ttl::{Expiry, Ttl};
-#[doc(hidden)]
 pub use client::ttl::{TtlChange, TtlPlan};
 pub use client::{Builder, Client, TIMEOUT_DEFAULT, Write};
 pub use connect::environment::SettingsError;
-#[doc(hidden)]
 pub use connect::key_source::KeySource;
 pub use connect::user_key::{Key, UserKey};
 pub use connect::{CALLS_MAX, Connect, ConnectError};
 #[cfg(unix)]
-#[doc(hidden)]
 pub use console::ownership;
-#[doc(hidden)]
 pub use console::{
     calendar, json, load, memory, parser_error, period, settings_file, shell, size, survey, terminal,
 };
 #[cfg(feature = "cli")]
-#[doc(hidden)]
 pub use console::{log_fields, point};
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;
 pub use recipes::lock::{HeldLock, Lock};
 pub use recipes::queue::{AcquireError, QueueStore, ReleaseError, TTL_DEFAULT, wait_until_first};
-#[doc(hidden)]
 pub use request::session;
 pub use rpc_core::driver::names::{Resolver, SystemNames};
 pub use token::{Token, TokenError};

@@ -67,7 +67,6 @@ pub enum WriteError {
 
 impl WriteError {
     /// As [`Refusal::is_denial`].
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         matches!(self, Self::NotCommitted(Reason::Refused(refusal)) if refusal.is_denial())
     }
@@ -150,7 +149,6 @@ impl Reason {
     }
 
     /// Returns the reason as a cas reports it, for a transaction that has only one condition.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_number(self) -> Self {
         match self {
@@ -241,7 +239,6 @@ impl Refusal {
 
     /// Returns whether the request was refused because of its user, which only an operator can change.
     /// [`KvError::Denied`] also covers what passes by itself, such as a cluster that is fenced.
-    #[doc(hidden)]
     pub fn is_denial(&self) -> bool {
         matches!(
             self.denial(),

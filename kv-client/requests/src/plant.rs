@@ -1,5 +1,7 @@
 //! Bugs that can be planted in the client ([`rpc_core::plant`]). Each changes one line.
 
+#![expect(missing_docs, reason = "each bug has its description")]
+
 use rpc_core::plant::Bug;
 
 /// Bugs of the client.
@@ -19,25 +21,19 @@ pub(crate) const SEQUENCE_REUSED: Bug =
     Bug::new("sequence-reused", "a new write takes the sequence of one whose outcome is unknown");
 pub(crate) const FLOOR_TOO_HIGH: Bug =
     Bug::new("floor-too-high", "the floor passes writes whose outcome is unknown");
-#[doc(hidden)]
 pub const RESULT_SAVED_LATE: Bug =
     Bug::new("result-saved-late", "the result of a flow's step is saved after the next step began");
-#[doc(hidden)]
 pub const DECISION_WRITTEN_TWICE: Bug = Bug::new(
     "decision-written-twice",
     "the outcome of a phased commit replaces the one that was decided before",
 );
-#[doc(hidden)]
 pub const WORKER_WITHOUT_FENCE: Bug =
     Bug::new("worker-without-fence", "the writes of a flow do not require that its worker still has it");
-#[doc(hidden)]
 pub const CANCEL_WITHOUT_UNDO: Bug =
     Bug::new("cancel-without-undo", "a cancelled flow ends without undoing its steps");
 
 /// Bugs that only copies of a client reveal.
-#[doc(hidden)]
 pub const CLONE_BUGS: &[Bug] = &[RECORD_REPLAYED, rpc_core::plant::ANSWER_OF_COPY];
 /// Bug of client and server.
-#[doc(hidden)]
 pub const RECORD_REPLAYED: Bug =
     Bug::new("record-replayed", "a write gets the record of its number, whichever write has made that");

@@ -22,7 +22,6 @@ pub struct Token {
 
 impl Token {
     /// Returns whether the sequence has a stamp, so that no copy of the client gives it to another write.
-    #[doc(hidden)]
     pub fn has_stamp(&self) -> bool {
         raft_types::Numbering::of(self.session).has_stamp(self.sequence)
     }

@@ -27,7 +27,6 @@ pub fn inspect<'a>(runtime: &'a Runtime, disk: &'a Disk) -> Operation<'a, Inspec
 }
 
 /// Reads the history of a disk that is thrown away afterwards, as [`offline::history`].
-#[doc(hidden)]
 pub fn history<'a>(runtime: &'a Runtime, copy: &'a Disk) -> Operation<'a, raft_node::startup::History> {
     Box::pin(offline::history(runtime, copy, Arc::new(KvMachine)))
 }
@@ -65,7 +64,6 @@ pub fn import<'a>(
 }
 
 /// As [`import`], with users and roles.
-#[doc(hidden)]
 pub fn import_with_users<'a>(
     runtime: &'a Runtime,
     revision: u64,
@@ -87,7 +85,6 @@ pub fn import_with_users<'a>(
 
 /// Initializes an empty disk with the state that a chain of backups leads to. The founder takes in the nodes at the
 /// addresses `awaited` once they run.
-#[doc(hidden)]
 pub fn restore_backup<'a>(
     runtime: &'a Runtime,
     mut backup: Reader,
@@ -118,7 +115,6 @@ pub fn recover<'a>(
 }
 
 /// As [`recover`], without what is damaged, as [`offline::salvage`]. The losses name keys of the store.
-#[doc(hidden)]
 pub fn salvage<'a>(
     runtime: &'a Runtime,
     old: &'a Disk,

@@ -82,13 +82,11 @@ impl Folder {
     }
 
     /// Returns the ids of the members that etcd has removed.
-    #[doc(hidden)]
     pub fn removed(&self) -> Vec<u64> {
         self.roster.removed.iter().copied().collect()
     }
 
     /// Returns those that may be voters beyond [`Folder::members`], given the members that the flags have `listed`.
-    #[doc(hidden)]
     pub fn unconfirmed<'a>(&'a self, listed: &'a [Member]) -> Vec<&'a Member> {
         self.roster.unconfirmed(listed)
     }
@@ -123,7 +121,6 @@ pub fn version(database: &Path) -> io::Result<String> {
 ///
 /// # Errors
 /// As [`Folder::open`].
-#[doc(hidden)]
 pub fn contents(database: &Path, wal: &Path) -> io::Result<String> {
     let Folder { mut reader, cluster, member, term, index, .. } = Folder::open(database, wal)?;
     let mut digest = 0;

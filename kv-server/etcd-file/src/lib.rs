@@ -16,7 +16,6 @@
 
 mod bolt;
 mod changes;
-#[doc(hidden)]
 pub mod folder;
 mod message;
 mod reader;

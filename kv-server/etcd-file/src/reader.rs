@@ -7,11 +7,10 @@ use std::io::{self, Read, Seek, SeekFrom};
 use prost::Message;
 use ring::digest::{Context, SHA256};
 
-use crate::bolt;
 use crate::changes::Changes;
 use crate::{
     AUTH, AUTH_ENABLED, AUTH_REVISION, COMPACTED, HASH_SIZE, KEY, KeyValue, LEASE, Lease, META, ROLES, Role,
-    USERS, User,
+    USERS, User, bolt,
 };
 
 /// Snapshot whose checksum is right, if it has one. It holds the names of all keys in memory while it reads them.
@@ -62,7 +61,6 @@ impl<F: Read + Seek> Reader<F> {
     }
 
     /// Returns sentences about the entries of a folder's log whose effect had to be assumed.
-    #[doc(hidden)]
     pub fn assumptions(&self) -> &[String] {
         &self.changes.assumptions
     }

@@ -18,18 +18,14 @@ pub struct Config {
     /// Address to listen on. Port 0 selects a free port.
     pub listen: SocketAddr,
     /// Addresses to listen on instead of `listen`, if there are any. Default: none.
-    #[doc(hidden)]
     pub addresses: Vec<Address>,
     /// Unix sockets to listen on. With any, `listen` has no effect. Default: none.
-    #[doc(hidden)]
     pub unix_addresses: Vec<UnixAddress>,
     /// While authentication is on, the members and the status need a user, and the list of leases needs the right to read
     /// their keys, as since etcd 3.6.9. Default: true.
-    #[doc(hidden)]
     pub strict_auth: bool,
     /// The member list has only loopback URLs for clients that have dialled a loopback address, and only the other URLs
     /// for other clients. Default: false.
-    #[doc(hidden)]
     pub split_horizon: bool,
     /// Secret that requests must carry in the header `Authorization`. Default: none. Without
     /// `client_authorities`, every request is allowed then.
@@ -41,7 +37,6 @@ pub struct Config {
     /// Certificate and key. Default: none, and the traffic is not encrypted.
     pub tls: Option<Tls>,
     /// Restrictions of TLS. Default: none.
-    #[doc(hidden)]
     pub tls_rules: TlsRules,
     /// Authorities that sign the certificates of clients. Requests need a certificate or the token then.
     /// Needs `tls`. Default: none, and clients are not asked for a certificate.
@@ -53,7 +48,6 @@ pub struct Config {
     pub memory: usize,
     /// Gets the number of bytes that the port holds, and returns the number that the node can spare. Default: none, and the
     /// port has all of `memory`.
-    #[doc(hidden)]
     pub settle_memory: Option<Arc<dyn Fn(usize) -> usize + Send + Sync>>,
     /// Maximum length of each list in a transaction of etcd's API, as etcd's setting of this name. More than
     /// [`Config::MAX_TXN_OPS_MAX`] count as that. Default: 128.
@@ -69,7 +63,6 @@ pub struct Config {
 }
 
 /// One of the addresses of a port.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Address of the socket. Port 0 selects a free port.
@@ -79,7 +72,6 @@ pub struct Address {
 }
 
 /// Unix socket of a port.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnixAddress {
     /// Path of the socket.
@@ -89,7 +81,6 @@ pub struct UnixAddress {
 }
 
 /// Requests that an [`Address`] serves, and their protection.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// All requests, without TLS and therefore without certificates of clients. The token and users apply.

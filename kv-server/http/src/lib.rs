@@ -17,7 +17,6 @@ mod etcd;
 mod memory;
 mod metrics;
 mod monitor;
-#[doc(hidden)]
 pub mod peers;
 mod plain;
 mod request;
@@ -29,13 +28,10 @@ mod tests;
 mod tls;
 
 pub use config::{Access, Address, Config, UnixAddress};
-#[doc(hidden)]
 pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
-#[doc(hidden)]
 pub use kv_x509::{Restrictions, Revoked};
 pub use server::{Serving, further_descriptors, serve_node};
-#[doc(hidden)]
 pub use source::etcd_source;
 pub use tls::clients::ClientAuthorities;
 pub use tls::tls_rules::TlsRules;

@@ -94,7 +94,6 @@ impl Serving {
     }
 
     /// Returns all addresses of the port.
-    #[doc(hidden)]
     pub fn addresses(&self) -> &[Address] {
         &self.addresses
     }
@@ -121,14 +120,12 @@ impl Serving {
 ///
 /// # Errors
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
-#[doc(hidden)]
 pub fn serve_node(config: Config, node: LocalServer, shutdown: BoxFuture<()>) -> io::Result<Serving> {
     let limits = limits_of(&config);
     open(config, limits, node, shutdown)
 }
 
 /// Returns the number of descriptors that a port may take besides those of [`Config::connections`].
-#[doc(hidden)]
 pub fn further_descriptors(config: &Config) -> usize {
     let of_unix = config.unix_addresses.iter().map(|address| address.access);
     let listeners: Vec<Access> =

@@ -17,13 +17,11 @@ pub trait AuditLog: Send + Sync {
     fn write(&self, event: Event) -> BoxFuture<()>;
 
     /// As [`AuditLog::write`], for a record that [`Effect`] has no variant for. Programs match on all of its variants.
-    #[doc(hidden)]
     fn write_record(&self, _record: Record) -> BoxFuture<()> {
         Box::pin(async {})
     }
 
     /// Returns the reason why events are not being written, if there is one.
-    #[doc(hidden)]
     fn fault(&self) -> Option<Fault> {
         None
     }
@@ -81,38 +79,51 @@ pub enum KeyChange {
 }
 
 /// Entry of an audit log besides the [`Event`]s.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum Record {
-    /// Request of an operator. The first fields are those of an [`Event`].
+    /// Request of an operator.
     Admin {
+        /// As [`Event::time_ms`].
         time_ms: u64,
+        /// As [`Event::address`].
         address: SocketAddr,
+        /// As [`Event::user`].
         user: Option<String>,
+        /// As [`Event::request`].
         request: &'static str,
+        /// Effect of the request.
         action: AdminAction,
+        /// The effect is known to have happened.
         is_certain: bool,
     },
+    /// Keys were removed.
     Removed(Removal),
     /// The node cannot list the keys that the revisions after `after` and up to `until` have removed.
     Gap {
+        /// Wall clock of the node.
         time_ms: u64,
+        /// Last revision whose keys are listed.
         after: u64,
+        /// Last revision of the gap.
         until: u64,
     },
 }
 
 /// Effect of an operator's request.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub enum AdminAction {
+    /// The members or the leader have changed.
     Members(MemberChange),
+    /// The roster has changed.
     Roster(RosterChange),
+    /// The cluster has a new size.
     Resize {
+        /// Number of members.
         size: u64,
     },
     /// The node with this number has become a member of a cluster that has a size.
     Join {
+        /// Number of the node.
         number: u64,
     },
     /// A download of a snapshot has begun.
@@ -120,27 +131,30 @@ pub enum AdminAction {
 }
 
 /// Keys that one revision has removed, through any node. A large revision has several of these.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Removal {
+    /// Revision of the removal.
     pub revision: u64,
     /// Wall clock of the leader at that revision.
     pub time_ms: u64,
+    /// User who has removed them, if one is known.
     pub user: Option<String>,
     /// Their lease has expired.
     pub has_expired: bool,
+    /// Keys.
     pub keys: Vec<RemovedKey>,
 }
 
-#[doc(hidden)]
+/// Key in a [`Removal`].
 #[derive(Clone, Debug)]
 pub struct RemovedKey {
+    /// Key.
     pub key: Bytes,
+    /// Lease that it had.
     pub lease: Option<u64>,
 }
 
 /// Reason why an audit log does not write its events.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A write has not returned for this time. The node refuses further changes.

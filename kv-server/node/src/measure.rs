@@ -21,19 +21,14 @@ pub struct Measures {
     /// View of the node of itself and its cluster.
     pub status: Status,
     /// The node has a leader with a quorum, and keeps up with its log.
-    #[doc(hidden)]
     pub is_ready: bool,
     /// Time for which the disk has not completed a sync in time, if it is stalled.
-    #[doc(hidden)]
     pub stalled_for: Option<Duration>,
     /// Damage, repairs, and the last pass of the scrubber.
-    #[doc(hidden)]
     pub condition: raft_node::status::Condition,
     /// Size in bytes of the keys and values that exist.
-    #[doc(hidden)]
     pub content_size: u64,
     /// Limit of that size, if one is set.
-    #[doc(hidden)]
     pub quota: Option<u64>,
     /// Events of Raft and its log since the start.
     pub events: Events,
@@ -56,14 +51,12 @@ pub struct Measures {
     /// Oldest revision that can be read.
     pub revision_oldest: u64,
     /// Size of the history, and what limits it.
-    #[doc(hidden)]
     pub history: HistoryUse,
     /// Format level of the applied state.
     pub format_level: u8,
     /// Packets since the start.
     pub packets: Counters,
     /// Traffic with each other member.
-    #[doc(hidden)]
     pub members: BTreeMap<u64, MemberTraffic>,
     /// Space on the file system that holds the data, if the system tells it.
     pub space: Option<Space>,
@@ -79,10 +72,8 @@ pub struct Method {
 }
 
 /// Methods that write keys.
-#[doc(hidden)]
 pub const WRITES: [&str; 2] = ["write", "commit"];
 /// Codes of writes that failed, although the request was right.
-#[doc(hidden)]
 pub const FAILURES: [&str; 6] = ["unknown", "no_quorum", "not_leader", "deadline", "disk", "disk_full"];
 
 /// Number of leases at which counting ends, so that it does not take long.

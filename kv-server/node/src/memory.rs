@@ -32,7 +32,6 @@ pub fn http_share(memory: u64) -> usize {
 }
 
 /// Returns the maximum size in bytes of a journal file on a node that may use `memory` bytes.
-#[doc(hidden)]
 pub fn journal_file_size(memory: u64) -> u64 {
     (memory / 64 / MIB).clamp(4, 16) * MIB
 }

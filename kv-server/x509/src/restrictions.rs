@@ -10,7 +10,6 @@ use crate::certificate::Certificate;
 use crate::refusal::Refusal;
 
 /// Certificates that are refused although a trusted authority has signed them. The default refuses none.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restrictions {
     /// If there are any, a certificate needs one of these common names.
@@ -23,7 +22,6 @@ pub struct Restrictions {
 
 /// Serial numbers in a revocation list. As in etcd, the list is trusted as the file of authorities is, so neither its
 /// issuer nor its age matters.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked(BTreeSet<Vec<u8>>);
 

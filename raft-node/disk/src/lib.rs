@@ -32,13 +32,9 @@ use rpc_core::runtime::BoxFuture;
 use rustix::io::Errno;
 
 pub use self::cut_point::CutPoint;
-#[doc(hidden)]
 pub use self::flipped_bit::FlippedBit;
-#[doc(hidden)]
 pub use self::map_key::MapKey;
-#[doc(hidden)]
 pub use self::merge::merge;
-#[doc(hidden)]
 pub use self::sealed::{seal, unseal};
 
 /// Disk of one node: a store and a directory. Cheap to clone.
@@ -111,7 +107,6 @@ pub trait Store: Send + Sync + 'static {
     fn get(&self, tree: &str, key: &[u8]) -> io::Result<Option<Bytes>>;
 
     /// As [`get`](Store::get), but fails with `WouldBlock` if that might wait for the disk.
-    #[doc(hidden)]
     fn get_from_memory(&self, _tree: &str, _key: &[u8]) -> io::Result<Option<Bytes>> {
         Err(io::ErrorKind::WouldBlock.into())
     }
@@ -141,20 +136,17 @@ pub trait Store: Send + Sync + 'static {
 
     /// Makes a small write durable that changes no item, to test the disk. A sync without changes may not reach the
     /// disk. Blocks as [`Store::sync`] does.
-    #[doc(hidden)]
     fn probe(&self) -> BoxFuture<io::Result<()>> {
         self.sync()
     }
 
     /// Fails with `InvalidData` if one of the store's files was deleted. Open files would hide that until the next start.
-    #[doc(hidden)]
     fn check_files(&self) -> io::Result<()> {
         Ok(())
     }
 
     /// Checks what the store's file at `position` has besides items, and makes the next reads of its items reach the disk.
     /// Positions count from 0. Returns `None` after the last file. Blocks the thread.
-    #[doc(hidden)]
     fn scrub_file(&self, _position: usize) -> io::Result<Option<ScrubbedFile>> {
         Ok(None)
     }
@@ -200,7 +192,6 @@ pub trait Store: Send + Sync + 'static {
 }
 
 /// Result of [`Store::scrub_file`].
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScrubbedFile {
     /// Descriptions of the damaged parts that were written again.
@@ -214,13 +205,10 @@ pub struct ScrubbedFile {
 #[non_exhaustive]
 pub struct ValueSpace {
     /// Size of the values in bytes.
-    #[doc(hidden)]
     pub used: u64,
     /// Number of bytes that could be given back to the file system.
-    #[doc(hidden)]
     pub unused: u64,
     /// The work that a sync has begun for [`Store::reclaim`] or [`Store::save_removals`] is not finished.
-    #[doc(hidden)]
     pub is_reclaiming: bool,
 }
 
@@ -237,23 +225,18 @@ pub struct LogSource {
 }
 
 /// Returns the value that consists of these two parts.
-#[doc(hidden)]
 pub fn join(head: &Bytes, tail: &[u8]) -> Bytes {
     if tail.is_empty() { head.clone() } else { [head, tail].concat().into() }
 }
 
 /// Minimum size in bytes of what a value takes from a log entry.
-#[doc(hidden)]
 pub const TAIL_SIZE_MIN: usize = 64;
 /// Tree with the entries of the log. Their keys are their indexes.
-#[doc(hidden)]
 pub const LOG_TREE: &str = "log";
 /// Tree with the pieces of large entries. Their keys are index and piece, as returned by [`log_piece_key`].
-#[doc(hidden)]
 pub const LOG_PIECES_TREE: &str = "log.pieces";
 
 /// Returns the key of a piece of a log entry.
-#[doc(hidden)]
 pub fn log_piece_key(index: u64, piece: u32) -> [u8; 12] {
     let mut key = [0; 12];
     key[..8].copy_from_slice(&index.to_be_bytes());
@@ -346,7 +329,6 @@ impl Space {
 }
 
 /// Duration of a sync from which the disk counts as stalled.
-#[doc(hidden)]
 pub const STALL_TIME: Duration = Duration::from_secs(3);
 
 /// Upper bound of [`Store::growth`] in bytes.
@@ -403,14 +385,12 @@ fn check_item(tree: &str, change: &StoreChange<'_>, tail_size: usize) -> io::Res
 }
 
 /// Returns the error for damaged data.
-#[doc(hidden)]
 pub fn damaged(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
 /// Returns whether a file could not be opened because the process or the system has too many open ones. That
 /// says nothing about the disk.
-#[doc(hidden)]
 pub fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }

@@ -10,13 +10,15 @@ use std::sync::Arc;
 /// fetched from other places in memory. The clones of a longer one share its memory. `SHORT` is their maximum
 /// size, from 16 to 32 bytes. A key takes two bytes more.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub enum MapKey<const SHORT: usize = 30> {
     /// The bytes after the first `length` ones are zero.
     Short {
+        /// Size of the key.
         length: u8,
+        /// Key, and zeros.
         bytes: [u8; SHORT],
     },
+    /// Key of more than `SHORT` bytes.
     Long(Arc<[u8]>),
 }
 

@@ -27,7 +27,6 @@
 mod copy;
 mod database;
 mod journal;
-#[doc(hidden)]
 pub mod names;
 mod new_folder;
 mod opening;
@@ -40,7 +39,6 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-#[doc(hidden)]
 pub use self::copy::Original;
 use self::database::engine::Engine;
 pub use self::new_folder::NewFolder;
@@ -50,7 +48,6 @@ use self::system::directory::Directory;
 pub use self::system::error::OpenError;
 use self::system::folder::{missing_folders, parent, space, sync_new};
 use self::system::lock::Lock;
-#[doc(hidden)]
 pub use self::system::os::{journal_descriptors, with_descriptor};
 use self::system::seams::{Db, Folder, Scheduler};
 use self::system::sizes;
@@ -76,7 +73,6 @@ pub fn open_with(folder: &Path, journal_size: u64) -> Result<Disk, OpenError> {
 ///
 /// # Errors
 /// See [`OpenError`].
-#[doc(hidden)]
 pub fn open_within(folder: &Path, journal_size_max: u64) -> Result<Disk, OpenError> {
     open_folder(folder, &|usual| usual.min(journal_size_max))
 }
@@ -122,7 +118,6 @@ pub fn open_existing(folder: &Path) -> Result<Disk, OpenError> {
 ///
 /// # Errors
 /// Fails if one has it open.
-#[doc(hidden)]
 pub fn lock(folder: &Path) -> Result<impl Send + use<>, OpenError> {
     Lock::take(folder)
 }

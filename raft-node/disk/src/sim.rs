@@ -110,7 +110,6 @@ impl SimDisk {
 
     /// As [`SimDisk::new`], with the journal, the packs and the cleaner of a real disk. A process that ends
     /// loses its unsynced writes, and [`SimDisk::unsynced_count`] does not count them.
-    #[doc(hidden)]
     pub fn with_journal(mut random: SeededRandom, options: SimDiskOptions) -> Self {
         let journaled = JournaledDisk::new(random.fork());
         let disk = Self::new(random, options);
@@ -132,7 +131,6 @@ impl SimDisk {
     }
 
     /// Returns the files, without ending the process that has the disk open.
-    #[doc(hidden)]
     pub fn files(&self, runtime: &Runtime) -> Arc<dyn Files> {
         Arc::new(Handle { disk: self.clone(), generation: self.lock().generation, runtime: runtime.clone() })
     }
@@ -219,13 +217,11 @@ impl SimDisk {
     }
 
     /// Begins or ends a stall, during which no sync returns. It outlasts a restart of the node.
-    #[doc(hidden)]
     pub fn set_stalled(&self, is_stalled: bool) {
         self.lock().is_stalled = is_stalled;
     }
 
     /// Returns the number of syncs that had to wait for the end of a stall.
-    #[doc(hidden)]
     pub fn stalled_count(&self) -> u64 {
         self.lock().stalled_count
     }

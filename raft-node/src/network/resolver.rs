@@ -30,7 +30,6 @@ pub trait KnownAddresses: Send + Sync + 'static {
     }
 
     /// Looks `address` up without keeping it up to date, and without logging a failure.
-    #[doc(hidden)]
     fn look_up_once(&self, address: &str) -> BoxFuture<Option<SocketAddr>> {
         Box::pin(ready(self.resolve(address)))
     }

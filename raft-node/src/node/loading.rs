@@ -13,7 +13,6 @@ use crate::machine::{StateMachine, VersionsRead};
 use crate::mvcc::{Applied, Pin, PinError};
 use crate::outcome::{Consistency, Read, ReadError};
 
-#[doc(hidden)]
 impl<S: StateMachine> Node<S> {
     /// As [`Node::read_versions`].
     ///

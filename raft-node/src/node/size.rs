@@ -12,13 +12,11 @@ use crate::state::entry::Order;
 
 impl<S: StateMachine> Node<S> {
     /// Returns the size in the applied state; `None` if none was ever ordered.
-    #[doc(hidden)]
     pub fn cluster_size(&self) -> Option<ClusterSize> {
         self.lifecycle.engine.cluster_size()
     }
 
     /// Stores a size, if this node is the leader. Returns whether the size is known to be applied.
-    #[doc(hidden)]
     pub async fn order_size(&self, voters: u64, deadline: Instant) -> bool {
         let Some(running) = self.lifecycle.running() else {
             return false;
@@ -28,7 +26,6 @@ impl<S: StateMachine> Node<S> {
 
     /// As [`Node::change`], but fails if this node is not the leader, or does not remain it. For changes that were
     /// decided on this node's state.
-    #[doc(hidden)]
     pub async fn change_here(&self, change: MemberChange, deadline: Instant) -> Result<u64, ChangeError> {
         self.enter(membership::change_here(&self.lifecycle, change, deadline)).await
     }

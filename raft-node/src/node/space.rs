@@ -11,14 +11,12 @@ use crate::state::entry::Order;
 
 impl<S: StateMachine> Node<S> {
     /// Returns the memory that the state is charged.
-    #[doc(hidden)]
     pub fn memory_use(&self) -> MemoryUse {
         self.lifecycle.engine.memory_use()
     }
 
     /// Makes all members drop some of the oldest history, as on a full disk, if this node is the leader. The last seconds stay.
     /// Returns whether another call may drop more.
-    #[doc(hidden)]
     pub async fn shorten_history(&self, deadline: Instant) -> bool {
         let Some(running) = self.lifecycle.running().filter(|running| running.leads()) else {
             return false;
@@ -28,19 +26,16 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns the total of the existing rows with a prefix, or `None` while it needs [`Node::count_total`].
-    #[doc(hidden)]
     pub fn total(&self, prefix: &[u8]) -> Option<Amount> {
         self.lifecycle.engine.total(prefix)
     }
 
     /// Does one short step of the count of a prefix. The total then follows all changes, until a snapshot is installed.
-    #[doc(hidden)]
     pub fn count_total(&self, prefix: &Bytes) {
         self.lifecycle.engine.count_total(prefix);
     }
 
     /// Forgets the totals of all other prefixes.
-    #[doc(hidden)]
     pub fn retain_totals(&self, prefixes: &[Bytes]) {
         self.lifecycle.engine.retain_totals(prefixes);
     }
@@ -49,7 +44,6 @@ impl<S: StateMachine> Node<S> {
     ///
     /// # Errors
     /// Fails if `revision` has left the history.
-    #[doc(hidden)]
     pub fn walk_space(
         &self,
         prefix: &[u8],
@@ -61,7 +55,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Returns whether this node has the outcome of a write, so that another attempt takes no space.
-    #[doc(hidden)]
     pub fn has_outcome(&self, session: u64, sequence: u64) -> bool {
         self.lifecycle.engine.look_at_sessions(|sessions| sessions.has_record(session, sequence))
     }

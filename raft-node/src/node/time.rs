@@ -9,7 +9,6 @@ use crate::machine::StateMachine;
 impl<S: StateMachine> Node<S> {
     /// Advances the cluster clock by `time`, as the ticks of an idle cluster would. Returns whether that is committed, for which
     /// this node must lead. **Only for simulations:** leases expire without their holders' knowledge.
-    #[doc(hidden)]
     pub async fn skip_time(&self, time: Duration) -> bool {
         ticks::skip(&self.lifecycle, &self.proposals, time).await
     }

@@ -12,7 +12,6 @@ use crate::machine::StateMachine;
 use crate::network::messages::Denied;
 use crate::network::{method, watch_notice};
 
-#[doc(hidden)]
 impl<S: StateMachine> Node<S> {
     /// Longest time between two calls of [`Node::note_watchers`] that keeps their effect.
     pub const WATCHERS_INTERVAL: Duration = watch_notice::INTERVAL;

@@ -18,7 +18,6 @@ pub struct Events {
 }
 
 /// Traffic between a node and one other member.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberTraffic {

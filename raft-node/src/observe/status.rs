@@ -72,7 +72,6 @@ impl Status {
 const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Evidence beyond the [`Status`] of whether a cluster can rely on a node.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Condition {
@@ -97,7 +96,6 @@ pub struct Condition {
 }
 
 /// Leader of a term.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Election {
     /// The term.

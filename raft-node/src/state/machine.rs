@@ -66,26 +66,22 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Returns a digest of what commands have written without taking a revision. It leaves out what only time changes. Its
     /// result is kept until the next [`VersionedRows::note`].
-    #[doc(hidden)]
     fn unversioned_digest(&self, _rows: &dyn VersionsRead) -> io::Result<u64> {
         Ok(0)
     }
 
     /// Returns the limits of the history. Only tests change them.
-    #[doc(hidden)]
     fn history_limits(&self) -> HistoryLimits {
         HistoryLimits::DEFAULT
     }
 
     /// Returns the highest format level that this program supports. Only tests change it.
-    #[doc(hidden)]
     fn level_max(&self) -> u8 {
         LEVEL
     }
 
     /// Returns the maximum number of sessions. It affects the application of commands, so it must be the same
     /// on all nodes. Only tests change it.
-    #[doc(hidden)]
     fn sessions_max(&self) -> usize {
         SESSIONS_MAX
     }

@@ -57,9 +57,7 @@ pub use self::rows::notes::Note;
 pub use self::salvage::LostVersion;
 use self::snapshots::Snapshots;
 pub(crate) use self::stored_rows::{DamagedRow, Items, StoredRows};
-#[doc(hidden)]
 pub use self::versions::charges::index_size_of;
-#[doc(hidden)]
 pub use self::versions::space::{Amount, RowSpace};
 use self::view::View;
 pub use self::waiting::history::{Compacted, RowChange};
@@ -74,7 +72,6 @@ use crate::state::cluster_size::ClusterSize;
 use crate::state::contents::Contents;
 use crate::state::damage::{DamageReports, Suspect};
 use crate::state::head::StateHead;
-#[doc(hidden)]
 pub use crate::state::memory::{IndexTooLarge, MemoryLimits, MemoryUse};
 use crate::state::registry::Registry;
 use crate::state::retention::Retention;

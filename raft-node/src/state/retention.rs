@@ -13,7 +13,6 @@ pub(crate) struct Retention {
 }
 
 /// Space and memory that the history may take for its last minutes.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryBudget {
     /// Size in bytes, counted as for [`HistoryLimits::size_max`](crate::machine::HistoryLimits::size_max).
@@ -25,7 +24,6 @@ pub struct HistoryBudget {
 }
 
 /// Size of the history, and what limits it. It is the same on all nodes that have applied the same entries.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryUse {
     /// Size in bytes, counted as for [`HistoryLimits::size_max`](crate::machine::HistoryLimits::size_max).

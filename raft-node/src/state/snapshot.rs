@@ -215,7 +215,6 @@ pub(crate) fn meta_of(head: &StateHead) -> SnapshotMeta {
 }
 
 /// Runs `task`, which blocks on the disk, on a separate thread.
-#[doc(hidden)]
 pub async fn on_thread<T: Send + 'static>(
     runtime: &Runtime,
     name: &'static str,

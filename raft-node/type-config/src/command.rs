@@ -279,10 +279,8 @@ pub const COMMAND_SIZE_MAX: usize = (2048 + 64) * 1024;
 /// Maximum size of the body of a write in bytes: [`COMMAND_SIZE_MAX`] minus space for the other fields.
 pub const BODY_SIZE_MAX: usize = COMMAND_SIZE_MAX - 128;
 /// As [`BODY_SIZE_MAX`], with 10 MiB of user data. It needs format level 8, and a node whose limits allow it.
-#[doc(hidden)]
 pub const HUGE_BODY_SIZE_MAX: usize = BODY_SIZE_MAX + (8 << 20);
 /// As [`COMMAND_SIZE_MAX`], for such a body.
-#[doc(hidden)]
 pub const HUGE_COMMAND_SIZE_MAX: usize = COMMAND_SIZE_MAX + (8 << 20);
 /// Maximum size of an encoded reply in bytes.
 pub const REPLY_SIZE_MAX: usize = DETAIL_SIZE_MAX + 128;

@@ -11,9 +11,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use self::lineage::{Descent, Lineage, Tip};
-#[doc(hidden)]
 pub use self::numbering::Numbering;
 pub use self::roster::{FindError, Profile, Roster, RosterChange, RosterError, RosterMember};
 

@@ -28,7 +28,6 @@ pub const CALLER: u64 = 65;
 pub const ADDRESS: u64 = 66;
 
 /// Key of the entry in the metadata of a call with [`Login::since`] of that client, as 8 bytes in big-endian order.
-#[doc(hidden)]
 pub const LOGIN: u64 = 67;
 
 /// Client for which a request is made.
@@ -74,7 +73,6 @@ impl Caller {
 
 /// Client as it has proven who it is. A name alone does not tell: the user may be removed, and the name given to
 /// another one, while a stream or a request of the first is still open.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Login {
     /// Client.

@@ -76,7 +76,6 @@ impl<'a> Commit<'a> {
     }
 
     /// As [`Commit::increment`], for any number of them.
-    #[doc(hidden)]
     pub fn with_increments(mut self, increments: Increments) -> Counting<'a> {
         self.options.increments = increments;
         Counting(self)

@@ -16,7 +16,6 @@ impl Client {
     ///
     /// A node that is cut off answers some requests of operators from its outdated view, so they would not fail over by
     /// themselves.
-    #[doc(hidden)]
     pub async fn find_quorum(&self) -> Option<SocketAddr> {
         let ask = self.remotely(KvNodeClient::reaches_quorum);
         let call = |address, answer_by| {

@@ -10,7 +10,6 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no node answers in time, or the client is not allowed to read the whole prefix.
-    #[doc(hidden)]
     pub async fn space(&self, request: SpaceRequest) -> Result<SpaceReply, Refusal> {
         self.ask(Kind::Question, |node: &KvClient| node.space(request.clone())).await
     }

@@ -146,7 +146,6 @@ impl Client {
 
 impl Expiry {
     /// Returns the transaction that sets a key with this lifetime. Commit it with a bound lease.
-    #[doc(hidden)]
     pub fn put(self, key: Bytes, expect: Option<Expect>, value: Bytes) -> Transaction {
         let mut transaction = Transaction::default();
         transaction.when.extend(expect.map(|expect| condition(key.clone(), expect)));

@@ -26,7 +26,6 @@ impl Client {
     ///
     /// # Errors
     /// Fails if no node answered in time. The call can be repeated.
-    #[doc(hidden)]
     pub async fn ttl_events(
         &self,
         cluster: Option<u128>,

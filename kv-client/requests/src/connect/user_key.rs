@@ -51,7 +51,6 @@ impl UserKey {
     }
 
     /// Creates the key of a user from its private key, and the part for each key of the cluster.
-    #[doc(hidden)]
     pub fn of_parts(own: NodeKey, keys: KeySet<ClientKeys>) -> Self {
         Self { own, keys }
     }
@@ -72,7 +71,6 @@ impl UserKey {
     }
 
     /// Returns the lines of a key file that are the same for all users.
-    #[doc(hidden)]
     pub fn cluster_keys_text(keys: &KeySet<ClientKeys>) -> String {
         let mut text = String::new();
         for ClientKeys { shared, server } in keys.iter() {
@@ -86,7 +84,6 @@ impl UserKey {
     ///
     /// # Errors
     /// Fails if a line is missing or damaged.
-    #[doc(hidden)]
     pub fn parse_cluster_keys(text: &str) -> Result<KeySet<ClientKeys>, KeyError> {
         let mut lines = text.lines();
         let mut next = || {

@@ -75,6 +75,8 @@ fn row(used: SpaceUse, name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kv_client::api::SpaceChild;
+
     use super::*;
 
     #[test]

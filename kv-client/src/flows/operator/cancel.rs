@@ -7,7 +7,6 @@ use crate::flows::state::store::{Saved, Store};
 use crate::{Reason, WriteError};
 
 /// State of a flow right after it was cancelled.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cancellation {
     /// A worker undoes its steps.

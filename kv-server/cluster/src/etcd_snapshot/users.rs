@@ -15,7 +15,6 @@ use rpc_core::runtime::Runtime;
 use super::{password, permission};
 
 /// Users, roles and the setting of authentication in a snapshot of etcd, as far as this store can keep them.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct EtcdUsers {
     commands: Vec<AuthCommand>,
@@ -116,7 +115,6 @@ impl EtcdUsers {
     ///
     /// # Errors
     /// Fails if they cannot be encoded.
-    #[doc(hidden)]
     pub fn fingerprint(&self) -> io::Result<Bytes> {
         // Each member of etcd 3.4 hashes a password with a salt of its own, and those hashes outlast an upgrade.
         let without_password = |command: &AuthCommand| match command {

@@ -28,7 +28,6 @@ pub struct Member {
 
 impl Member {
     /// Returns a member as `--initial-cluster` names it, without an id.
-    #[doc(hidden)]
     pub fn listed(name: String, peer_urls: Vec<String>) -> Self {
         Self { name, peer_urls, ..Self::default() }
     }

@@ -60,7 +60,6 @@ pub(super) fn replay(reader: &mut Reader, entries: &[Entry]) -> io::Result<Chang
 }
 
 /// Cause of the error for a folder in which the alarm CORRUPT is raised.
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 #[error(
     "etcd has raised the alarm CORRUPT, so its members differ, or `kv-client follow` has taken its place"

@@ -33,7 +33,6 @@ impl Identity {
 }
 
 /// Returns the id for etcd's clients. They take 0 as missing.
-#[doc(hidden)]
 pub fn short_id(id: u128) -> u64 {
     if id as u64 == 0 { ID_OF_0 } else { id as u64 }
 }

@@ -104,7 +104,6 @@ impl PeerTrust {
 
     /// Returns a warning for the log if others than members can pass the checks, and so get all rights. `clients` has the
     /// authorities of the HTTP port.
-    #[doc(hidden)]
     pub fn exposure(&self, clients: Option<&ClientAuthorities>, wall_ms: u64) -> Option<&'static str> {
         let Some(authorities) = &self.authorities else {
             return Some(

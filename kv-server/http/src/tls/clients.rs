@@ -60,7 +60,6 @@ impl ClientAuthorities {
     }
 
     /// Refuses some certificates of these authorities on new connections.
-    #[doc(hidden)]
     pub fn restrict(&self, restrictions: Restrictions) {
         *self.restrictions.write() = restrictions;
     }

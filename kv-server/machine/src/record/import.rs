@@ -55,7 +55,6 @@ pub fn can_keep_lease(id: u64) -> bool {
 ///
 /// The upper half of the ids that the store gives does not count. Only etcd puts ids there, by chance. A cluster
 /// that began there could run out of ids, and one that begins below needs more than a century to reach them.
-#[doc(hidden)]
 pub fn revision_for_lease(id: u64) -> u64 {
     let lower_half = lease::GIVEN.start..lease::GIVEN.start.midpoint(lease::GIVEN.end);
     if lower_half.contains(&id) { id - lease::GIVEN.start } else { 0 }

@@ -38,7 +38,6 @@ impl NewFolder {
     ///
     /// # Errors
     /// As [`NewFolder::make`], if the folder has the data of a node.
-    #[doc(hidden)]
     pub fn make_among_others(folder: &Path) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::Unusable { folder: folder.to_owned(), error };
         let made = missing_folders(folder);

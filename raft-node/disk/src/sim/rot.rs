@@ -3,7 +3,6 @@
 use super::SimDisk;
 use super::files::{Content, FilesState};
 
-#[doc(hidden)]
 impl SimDisk {
     /// Inverts the bits `mask` in each occurrence of `marker` in the files. The mask begins `lead` bytes before
     /// the marker.

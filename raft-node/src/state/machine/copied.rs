@@ -11,7 +11,6 @@ use super::Version;
 /// A copy that has lost track of its original is replaced in three stages: [`forget_some`](Self::forget_some) until
 /// the history is empty, [`begin_at`](Self::begin_at), and then [`discard`](Self::discard) and
 /// [`adopt`](super::VersionedRows::adopt) for each row that differs. The machine must keep readers away during the last.
-#[doc(hidden)]
 pub trait CopiedRows {
     /// As [`set`](super::VersionedRows::set), with the numbers of the original. The version has the command's revision.
     fn set_version(&mut self, key: &[u8], version: Version, value: Bytes) -> io::Result<()>;

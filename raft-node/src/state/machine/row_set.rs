@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 /// Versioned rows with `from <= key` and, if given, `key < to`.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowSet {
     /// First key.
@@ -60,7 +59,6 @@ impl RowSet {
 }
 
 /// Result of removing a [`RowSet`].
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removed {
     /// Number of rows.

@@ -145,7 +145,6 @@ pub trait VersionsRead: RowsRead {
 
     /// As [`VersionsRead::each_changed_key`], with the changes from `revision` on, except for the first `skip`
     /// of them. So a reader can continue within a revision that has many changes.
-    #[doc(hidden)]
     fn each_changed_key_from(
         &self,
         revision: u64,
@@ -162,14 +161,12 @@ pub trait VersionsRead: RowsRead {
     }
 
     /// Returns the format level of the cluster.
-    #[doc(hidden)]
     fn level(&self) -> u8 {
         0
     }
 
     /// Calls `each` with the keys of a set, ascending, until it breaks. Like the plain rows, a set has no
     /// earlier states, and it shows a large removal a moment before [`VersionsRead::span`] does.
-    #[doc(hidden)]
     fn each_key_in(&self, set: &RowSet, each: &mut dyn FnMut(&[u8]) -> ControlFlow<()>) {
         self.each_row(&set.from, set.to.as_deref(), self.span().newest, &mut |key, version| {
             if set.contains(key, version.tag) { each(key) } else { ControlFlow::Continue(()) }
@@ -177,7 +174,6 @@ pub trait VersionsRead: RowsRead {
     }
 
     /// Returns the number of keys that [`VersionsRead::each_key_in`] has.
-    #[doc(hidden)]
     fn count_in(&self, set: &RowSet) -> u64 {
         let mut count = 0;
         self.each_key_in(set, &mut |_| {
@@ -195,7 +191,6 @@ pub trait VersionedRows: Rows + VersionsRead {
     fn set(&mut self, key: &[u8], value: Bytes, tag: u64) -> io::Result<()>;
 
     /// As [`VersionedRows::set`], for a caller that has just looked up the row's newest version. It saves a search.
-    #[doc(hidden)]
     fn replace(&mut self, key: &[u8], _present: Option<Version>, value: Bytes, tag: u64) -> io::Result<()> {
         self.set(key, value, tag)
     }
@@ -206,7 +201,6 @@ pub trait VersionedRows: Rows + VersionsRead {
     /// Removes all rows of a set, in the order of their keys. Since format level 7, they may be any number: the
     /// command only counts them, and they take one row on the disk. After removing many, it should begin no
     /// further revision, because the index is then updated in a single step.
-    #[doc(hidden)]
     fn remove_all(&mut self, set: &RowSet) -> io::Result<Removed> {
         let mut keys = Vec::new();
         self.each_key_in(set, &mut |key| {
@@ -234,17 +228,14 @@ pub trait VersionedRows: Rows + VersionsRead {
 
     /// Gives the next changes the last revision of the command before. This is only for an import, which nothing reads
     /// meanwhile, and whose revisions may be larger than a command.
-    #[doc(hidden)]
     fn resume_revision(&mut self) {}
 
     /// Returns these rows as a copy of another store, if they can be one.
-    #[doc(hidden)]
     fn copied(&mut self) -> Option<&mut dyn CopiedRows> {
         None
     }
 
     /// Reports a change of plain rows to the readers of [`Node::notes_after`](crate::Node::notes_after).
-    #[doc(hidden)]
     fn note(&mut self, _content: Bytes) {}
 
     /// Names the writer of the changes that this command makes from now on. The name is stored with each
@@ -253,7 +244,6 @@ pub trait VersionedRows: Rows + VersionsRead {
 
     /// Says that clients may no longer see the history before `revision`. [`Node::backup`](crate::Node::backup) leaves it
     /// out, and the limits alone decide how long it stays. The machine must hide it from its own readers.
-    #[doc(hidden)]
     fn compact(&mut self, _revision: u64) {}
 
     /// Sets a byte that is part of the state.

@@ -18,7 +18,6 @@ use super::versions::RowKey;
 use crate::machine::Version;
 
 /// Row of the state machine in an export.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExportedRow {

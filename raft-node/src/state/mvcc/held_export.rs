@@ -8,7 +8,6 @@ use super::core::Core;
 use super::export::{ExportCursor, ExportedRow};
 
 /// Rows of the state machine at one revision, without history and sessions. The export ends when this is dropped.
-#[doc(hidden)]
 pub struct Export {
     core: Arc<Core>,
     id: u64,

@@ -19,7 +19,6 @@ use super::view::View;
 use crate::machine::{Moment, StateMachine, Version};
 
 /// Version of a row that a salvage has given up.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostVersion {
     /// Key of the machine's row.

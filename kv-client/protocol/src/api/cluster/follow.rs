@@ -75,7 +75,6 @@ impl fmt::Debug for SourceConfig {
 
 /// Login for the calls of `follow` at a UDP port that is for members only and has no key. Each call carries it,
 /// because following can turn authentication on or replace the users between two calls.
-#[doc(hidden)]
 impl Credentials {
     /// Maximum size in bytes of name and password together. The metadata of a call has 1 KiB.
     pub const IN_CALL_SIZE_MAX: usize = 900;
@@ -266,7 +265,7 @@ impl Standby {
         Some(standby)
     }
 
-    #[doc(hidden)]
+    /// Returns the first words of its errors.
     pub fn beginning(self) -> &'static str {
         match self {
             Self::Follows => "this cluster follows",

@@ -13,13 +13,11 @@ pub struct KeyUse {
     /// At most [`OLD_CLIENTS_MAX`] of them. Empty for a caller with the key of a user.
     pub old_clients: Vec<OldClient>,
     /// Key files of all users. `None` unless the node has two keys.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_files: Option<Vec<UserFile>>,
 }
 
 /// Key file of a user, as far as one node knows it.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UserFile {

@@ -74,20 +74,16 @@ pub struct BackupStatus {
     /// Reason why the last attempt failed, until one succeeds. At a follower: why it cannot verify the backups.
     pub error: Option<String>,
     /// Folder of the target to which the node uploads, if the cluster has left its first one because of another history.
-    #[doc(hidden)]
     #[serde(default)]
     pub moved_to: Option<String>,
     /// Newest revision for which this node has read all that a restore needs.
-    #[doc(hidden)]
     #[serde(default)]
     pub verified_revision: Option<u64>,
     /// Milliseconds since it last found the backups sound and current, or since it began to look. `None` unless it
     /// verifies them, which a leader does only if it is the only member.
-    #[doc(hidden)]
     #[serde(default)]
     pub verified_age_ms: Option<u64>,
     /// Milliseconds between two uploads of the changes; 0 if the node does not report it.
-    #[doc(hidden)]
     #[serde(default)]
     pub interval_ms: u64,
 }

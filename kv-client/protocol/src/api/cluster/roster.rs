@@ -29,7 +29,6 @@ impl Status {
 ///
 /// # Errors
 /// Fails with a sentence that names the URL.
-#[doc(hidden)]
 pub fn peer_address(url: &str) -> Result<String, String> {
     let invalid = |problem: &dyn std::fmt::Display| format!("not a peer URL: {problem}");
     let (scheme, address) = url.split_once("://").unwrap_or(("udp", url));

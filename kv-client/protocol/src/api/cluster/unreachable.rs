@@ -5,7 +5,6 @@ use std::fmt;
 use crate::api::Status;
 
 /// Likely cause why a member does not answer. The numbers are those in the counters.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unreachable {
     /// Nothing comes back.

@@ -62,7 +62,6 @@ impl Increment {
     }
 
     /// Returns whether it has a minimum or a maximum.
-    #[doc(hidden)]
     pub fn has_bounds(&self) -> bool {
         self.min.is_some() || self.max.is_some()
     }

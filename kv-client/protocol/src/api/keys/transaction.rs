@@ -407,7 +407,6 @@ impl Transaction {
     }
 
     /// Replaces each [`Attach::Auto`] with [`Attach::Keep`] or [`Attach::None`].
-    #[doc(hidden)]
     pub fn decide_leases(&mut self) {
         self.decide_leases_within(&mut Vec::new());
     }

@@ -46,7 +46,6 @@ pub struct KeyChange {
 
 impl WatchRequest {
     /// Returns the same request in the form that has replaced this one.
-    #[doc(hidden)]
     pub fn into_changes(self) -> ChangesRequest {
         let Self { keys, after, wait_ms } = self;
         ChangesRequest { keys, after: At { cluster: None, revision: after }, wait_ms, previous: false }
@@ -55,7 +54,6 @@ impl WatchRequest {
 
 impl ChangesReply {
     /// Returns the changes without their metadata.
-    #[doc(hidden)]
     pub fn into_watch(self) -> WatchReply {
         let plain = |Change { key, item, revision, .. }| KeyChange {
             key,

@@ -63,7 +63,6 @@ impl Candidates {
     }
 
     /// Returns whether a key counts as a candidate.
-    #[doc(hidden)]
     pub fn contains(&self, item: &Item) -> bool {
         item.key.strip_prefix(self.prefix.as_ref()).is_some_and(is_lease_id)
     }

@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 ///
 /// A pin behind the history is lost if it is neither read nor advanced for 30 seconds, if pins need more memory or
 /// disk space than they may have, or if the node installs a snapshot without its revision.
-#[doc(hidden)]
 pub struct Pin {
     pins: Pins,
     key: PinKey,
@@ -77,7 +76,6 @@ impl fmt::Debug for Pin {
 }
 
 /// Error of a read with a [`Pin`].
-#[doc(hidden)]
 #[derive(Debug, thiserror::Error)]
 pub enum PinError {
     /// The node no longer has what the reader needs.

@@ -17,7 +17,6 @@ use super::tree::{BATCH_ROWS_MAX, Tree};
 use crate::disk::join;
 
 /// Report of the machine, with its place among the versioned changes.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Note {

@@ -68,7 +68,6 @@ pub(super) fn of_rows(count: usize, keys_memory: usize) -> usize {
 }
 
 /// Returns the charge in bytes of `count` new rows, whose keys are about equally long and have `keys_size` bytes together.
-#[doc(hidden)]
 pub fn index_size_of(count: usize, keys_size: usize) -> usize {
     of_rows(count, count * of_key(keys_size.div_ceil(count.max(1))))
 }

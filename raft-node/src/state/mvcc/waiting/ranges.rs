@@ -39,7 +39,6 @@ impl RowRange {
 }
 
 /// Ranges, each with a number that its owner has chosen.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct RangeIndex {
     ranges: BTreeSet<IndexedRange>,
