@@ -79,8 +79,7 @@ impl Lifecycle {
         }
         self.runtime.trace(|| trace_line(&decision));
         let is_premature = matches!(decision, Decision::Wait(Wait::Premature { .. }));
-        let is_disputed = is_premature || matches!(decision, Decision::Wait(Wait::Disputed { .. }));
-        self.availability.is_withheld.store(is_disputed || is_final(&decision), Ordering::Relaxed);
+        self.availability.is_withheld.store(!decision.may_serve(), Ordering::Relaxed);
         if let Some(home) =
             decision.rival().and_then(|cluster| self.with_facts(|facts| facts.home_in(cluster)))
         {

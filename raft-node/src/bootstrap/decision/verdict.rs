@@ -23,6 +23,27 @@ pub enum Decision {
 }
 
 impl Decision {
+    /// Returns whether the node may serve clients once its Raft runs.
+    pub(crate) fn may_serve(&self) -> bool {
+        match self {
+            Self::Found(_) | Self::Join(_) | Self::Resume => true,
+            Self::Wait(
+                Wait::Listening
+                | Wait::Founder
+                | Wait::Cluster
+                | Wait::Founders(_)
+                | Wait::Restorers(_)
+                | Wait::Heirs(_)
+                | Wait::Successor { .. }
+                | Wait::OtherState(_)
+                | Wait::Home(_),
+            ) => true,
+            Self::Wait(Wait::Premature { .. } | Wait::Disputed { .. }) | Self::Refuse(_) | Self::Leave(_) => {
+                false
+            }
+        }
+    }
+
     /// Returns the other cluster that keeps a folder from serving.
     pub(crate) fn rival(&self) -> Option<u128> {
         match self {
