@@ -177,6 +177,19 @@ fn the_real_use_stops_growth_that_the_charges_would_allow() {
 
 #[test]
 fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
+    async fn fill(site: &Site) {
+        site.fill(0..).await;
+        RESIDENT.set(MEMORY_MIN);
+        site.pass(1).await;
+    }
+
+    let shares = Shares { clients: 20 << 20, ..small() };
+    on_node(shares, async |site| {
+        fill(&site).await;
+        CHARGED.set(site.server.service.memory.settle_with_http(0));
+    });
+    let room_without_backups = CHARGED.get();
+
     let keys = Keys::new(&KeySet::one(SharedKey::new([1; 32])));
     let backups = BackupOptions {
         target: Arc::new(Memory::default()),
@@ -184,12 +197,8 @@ fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
         schedule: Schedule::default(),
         keep: Keep::default(),
     };
-    on_node_with(Shares { clients: 20 << 20, ..small() }, Some(backups), async |site| {
-        site.fill(0..).await;
-        RESIDENT.set(MEMORY_MIN);
-        site.pass(1).await;
-        let port_room = site.server.service.memory.settle_with_http(0);
-
+    on_node_with(shares, Some(backups), async move |site| {
+        fill(&site).await;
         let backups = site.server.backups().unwrap();
         site.server.runtime.spawn("backups", Arc::clone(backups).run());
         site.pass(5).await;
@@ -198,7 +207,7 @@ fn a_full_node_keeps_backing_up_and_its_clients_give_way() {
 
         assert_eq!(backups.status().revision, Some(site.present().revision));
         assert_eq!(backups.failure_count(), 0);
-        assert!(site.server.service.memory.settle_with_http(0) <= port_room - (4 << 20));
+        assert!(site.server.service.memory.settle_with_http(0) <= room_without_backups - (4 << 20));
     });
 }
 
@@ -311,7 +320,7 @@ fn connections_are_charged_their_memory() {
         // The sockets exist in both runs.
         let peers: Vec<Peer> = (1_000..1_400).map(|port| peer_at(&site.world, port)).collect();
         for peer in &peers[..count as usize] {
-            KvNodeClient::new(peer.remote(address(1))).status().timeout(SECOND).await.unwrap();
+            KvNodeClient::new(peer.remote(address(1))).version().timeout(SECOND).await.unwrap();
         }
         site.pass(1).await;
         CHARGED.set(site.charged("clients"));
