@@ -19,7 +19,7 @@
 //! | --- | --- |
 //! | network | `src/network/raft_network.rs` |
 //! | log store | `src/storage/log/raft_log_storage.rs` |
-//! | state machine | `src/state/host/raft_state_machine.rs` |
+//! | state machine | `src/state/mvcc/raft_state_machine.rs` |
 //! | runtime | `type-config/src/raft_runtime.rs` |
 //!
 //! Below the modules are two crates: [`disk`], and the type configuration of openraft with the log format ([`command`]).
