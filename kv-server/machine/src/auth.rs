@@ -126,7 +126,7 @@ impl Password {
     }
 
     /// Creates a password from a text such as `$2a$10$...`. Returns `None` if the text is no hash by bcrypt, or if its
-    /// cost is above [`BCRYPT_COST_MAX`].
+    /// cost is above `BCRYPT_COST_MAX`.
     pub fn bcrypt(text: &[u8]) -> Option<Self> {
         let parts: bcrypt::HashParts = str::from_utf8(text).ok()?.parse().ok()?;
         if !(BCRYPT_COST_MIN..=BCRYPT_COST_MAX).contains(&parts.get_cost()) {

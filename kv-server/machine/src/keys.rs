@@ -1,7 +1,7 @@
 //! Keys of the store as versioned rows, and the plain rows in which earlier versions kept them.
 //!
 //! A cluster that was founded by an earlier version has its keys in plain rows until ticks have moved all of
-//! them ([`adopt_some`]). The mark of the state says when that is done. Until then, a command moves each key
+//! them (`adopt_some`). The mark of the state says when that is done. Until then, a command moves each key
 //! before it uses it, and reads look at both kinds of rows.
 
 pub(super) mod plain_row;

@@ -114,7 +114,7 @@ impl TransactionCommand {
         self.encode_for(&Caller::Root.into())
     }
 
-    /// As [`KeyCommand::encode_for`].
+    /// As [`Self::encode`], for a command of this client.
     pub fn encode_for(&self, sender: &Login) -> Result<Bytes, CodecError> {
         self.encode_after(&sender::head(sender))
     }

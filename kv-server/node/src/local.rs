@@ -311,7 +311,7 @@ impl LocalNode {
     }
 
     /// Commits a transaction exactly once. Its results may have only the first keys of the ranges that it reads. A
-    /// rejection by the state machine is a [`WriteError::Refused`].
+    /// rejection by the state machine is a [`WriteError::Refused`](crate::types::WriteError::Refused).
     pub fn commit(&self, context: RequestContext, commit: Commit) -> Written<CommitReply> {
         Box::pin(self.increment(context, commit).map_ok(|(reply, _no_values)| reply))
     }
@@ -346,7 +346,7 @@ impl LocalNode {
         })
     }
 
-    /// Extends at most [`RENEWALS_MAX`] leases. Returns the time to live of each in milliseconds, or `None` if it has
+    /// Extends at most [`RENEWALS_MAX`](crate::types::RENEWALS_MAX) leases. Returns the time to live of each in milliseconds, or `None` if it has
     /// ended. Fails if the client may not extend one of them.
     pub fn renew(&self, context: RequestContext, leases: Vec<u64>) -> Answer<Vec<Option<u64>>> {
         self.ask(context, move |call| async move {

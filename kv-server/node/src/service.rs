@@ -248,7 +248,7 @@ impl Running {
     /// Waits a moment until the node has the cluster's data.
     ///
     /// # Errors
-    /// As [`readiness::check_data`].
+    /// Fails with a refusal that clients repeat.
     pub async fn require_data(&self, runtime: &Runtime, deadline: Instant) -> Result<(), KvError> {
         if self.node.has_data() {
             return Ok(());

@@ -82,7 +82,7 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.awaited_voters()
     }
 
-    /// Returns whether clients must wait for [a majority](crate::startup::LifeSettings::needs_majority). Cheap.
+    /// Returns whether clients must wait for [a majority](crate::startup::StartupSettings::needs_majority). Cheap.
     pub fn lacks_majority(&self) -> bool {
         self.lifecycle.lacks_majority()
     }

@@ -88,7 +88,7 @@ pub fn key_record(key: Bytes, version: &Version, value: Bytes) -> Record {
     Record::Key(KeyVersion { key, value, created, modified, version: number, lease })
 }
 
-/// Rows of users, roles and their settings, which [`auth`](crate::auth) can read.
+/// Rows of users, roles and their settings, which [`auth`] can read.
 #[derive(Default)]
 pub struct AuthRows(BTreeMap<Bytes, Bytes>);
 

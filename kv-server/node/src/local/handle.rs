@@ -250,7 +250,7 @@ impl Call {
         Origin::Local { context: &self.context, deadline: self.deadline }
     }
 
-    /// As [`repeat`], until the end of the client's time.
+    /// Repeats a request that the node cannot serve at the moment, until the end of the client's time.
     pub fn repeat<T, E: Into<Failure>, F: Future<Output = Result<T, E>>>(
         &self,
         attempt: impl Fn() -> F,

@@ -196,7 +196,7 @@ pub struct Switched {
     pub was_forced: bool,
 }
 
-/// Request of [`KvStandby::follow_inspect`].
+/// Request of [`KvStandby::follow_inspect`](crate::api::KvStandby::follow_inspect).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InspectRequest {
     /// Source to check for what this cluster could not hold. `None` compares this cluster with the source that it

@@ -12,7 +12,7 @@ pub enum Point {
     TimeMs(u64),
 }
 
-/// Request of [`KvBackup::past_keys`].
+/// Request of [`KvBackup::past_keys`](crate::api::KvBackup::past_keys).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastRequest {
     /// Prefix of the keys.
@@ -23,7 +23,7 @@ pub struct PastRequest {
     pub from: Bytes,
 }
 
-/// Answer of [`KvBackup::past_keys`].
+/// Answer of [`KvBackup::past_keys`](crate::api::KvBackup::past_keys).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PastReply {
     /// Page of keys.

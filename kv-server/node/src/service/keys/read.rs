@@ -49,7 +49,7 @@ impl Running {
     /// Waits until this node has all writes that were answered before, here or at the source of a standby.
     ///
     /// # Errors
-    /// As [`Running::read`].
+    /// Fails as a linearizable read does.
     pub async fn catch_up(&self, deadline: Instant) -> Result<(), Error> {
         self.read(Consistency::Linearizable, deadline, |_| Ok(())).await.map(drop)
     }

@@ -7,7 +7,9 @@ use std::path::{self, Path};
 use crate::config::{RunArgs, RunConfig, quotas};
 use crate::node::data_folder;
 use crate::process::exit::Exit;
-use crate::process::output::{print, tell};
+use crate::process::output::print;
+#[cfg(feature = "http")]
+use crate::process::output::tell;
 
 /// Checks the configuration that `kv-server run` would have with these flags, and prints a summary.
 pub(crate) fn check(args: RunArgs) -> Result<(), Exit> {
