@@ -6,7 +6,7 @@
 //! *gap*, and it begins again with a full snapshot.
 //!
 //! Both become records that do not depend on the storage (`changes`). A restore, or an import from etcd,
-//! applies them with a state machine of its own (`machine::replay`).
+//! applies them with a state machine of its own (`kv_server_machine::record::replay`).
 //!
 //! - Pieces belong together if the lineage (raft-node/STORAGE.md) of one has the other. Names and times only
 //!   find them.

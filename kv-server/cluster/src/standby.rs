@@ -1,6 +1,6 @@
 //! Replication between clusters, on both sides. The source is etcd or another cluster of this store.
 //!
-//! The state is replicated (`machine::follow`), so any leader continues where the last one has stopped.
+//! The state is replicated (`kv_server_machine::standby`), so any leader continues where the last one has stopped.
 //!
 //! Modules, each of which uses only earlier ones:
 //! - `source`, `propose`: the interface to either kind of source, and the way into the log

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use kv_client_protocol::api::{BackupStatus, KeyRange, KvBackup, KvError, PastReply, PastRequest, Point};
+use kv_server_node::service::admit::admitted::Admitted;
 use kv_server_node::service::admit::operation::Operation;
 use rpc_core::rpc::Ctx;
 
@@ -19,7 +20,7 @@ impl KvBackup for Features {
         let keys = KeyRange::of_prefix(request.prefix.clone());
         // As a request for changes, it may wait for long, and so takes no turn.
         let admitted = self.service.admit(&ctx, Operation::Changes(&keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let read = async {
             let is_time = matches!(request.point, Point::TimeMs(_));
             let reply = past::read_past(

@@ -2,6 +2,7 @@
 
 use kv_client_protocol::api::{ChangeError, JoinReply, JoinRequest, KvError, KvSize, ResizeRequest, Resized};
 use kv_server_node::audit::AdminAction;
+use kv_server_node::service::admit::admitted::Admitted;
 use kv_server_node::service::admit::operation::Operation;
 use kv_server_node::service::admit::requests;
 use kv_server_node::service::admit::requests::split_refusal;
@@ -17,7 +18,7 @@ impl KvSize for Features {
         let action = AdminAction::Resize { size: request.size };
         let admitted =
             self.service.admit(&ctx, Operation::MemberChange(&action)).await.map_err(KvError::from)?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = async {
             let leader = Leader::of(&self.sizing, self.service.runtime(), running, deadline)?;
             split_refusal(leader.resize(request.size).await)

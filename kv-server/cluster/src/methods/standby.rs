@@ -19,9 +19,8 @@ impl KvStandby for Features {
     // As the status of the node, it needs neither a right nor a quorum.
     async fn follow_status(&self, ctx: Ctx, asks_leader: bool) -> Result<FollowStatus, KvError> {
         let running = self.service.wait_for_start().await;
-        running
-            .require_data(self.service.runtime(), answer_by(self.service.runtime().now(), ctx.deadline))
-            .await?;
+        let runtime = self.service.runtime();
+        running.require_data(runtime, answer_by(runtime.now(), ctx.deadline)).await?;
         self.replicator().recent_status(asks_leader).await
     }
 
@@ -47,9 +46,8 @@ impl Features {
     /// Checks that this node may show its data to a standby, and obey its fence.
     async fn admit_standby(&self, ctx: &Ctx, running: &Running) -> Result<(), Error> {
         // The data says whether authentication is on.
-        running
-            .require_data(self.service.runtime(), answer_by(self.service.runtime().now(), ctx.deadline))
-            .await?;
+        let runtime = self.service.runtime();
+        running.require_data(runtime, answer_by(runtime.now(), ctx.deadline)).await?;
         if self.service.admission.is_unproven(ctx, running) {
             self.service.admit(ctx, Operation::Follow { replaces: false }).await?;
         }

@@ -1,4 +1,4 @@
-//! One node of a cluster that may follow a source: its state for operators, and the conditions of its reads.
+//! One node of a cluster that may follow a source: its state for operators, and the revision that its reads must reach.
 
 use std::io;
 use std::sync::Arc;

@@ -13,6 +13,7 @@ use rpc_core::runtime::{Instant, Runtime};
 
 use super::{KeysState, owners};
 use crate::replica::{proposal, refusal};
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
@@ -36,7 +37,7 @@ impl Service {
         request: OpenRequest,
     ) -> Result<Opened, Error> {
         let admitted = self.admit(origin, Operation::OpenSession).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let user = admitted.access.direct_user().map(str::to_owned);
         admitted
             .serve(open_session(&self.runtime, &self.keys, running, request, user.as_deref(), deadline))
@@ -50,7 +51,7 @@ impl Service {
         request: ResolveRequest,
     ) -> Result<Resolved, Error> {
         let admitted = self.admit(origin, Operation::Resolve).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let owned = self.keys.owners.check_request(&admitted, request.session).await;
         let work = async {
             match owned {

@@ -29,6 +29,7 @@ use super::{KeysState, results};
 use crate::plant;
 use crate::replica::proposal;
 use crate::service::admit::admission::Load;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests::Answer;
@@ -61,7 +62,7 @@ impl Service {
         reader: &Reader,
     ) -> Result<Settled, Error> {
         let admitted = self.admit(origin, Operation::ReadTxn(txn)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = self.keys.read_txn(running, txn, reader, deadline);
         admitted.serve_as(work, summary_of_read).await
     }

@@ -11,6 +11,7 @@ use rpc_core::rpc::Ctx;
 
 use crate::audit::AdminAction;
 use crate::replica::{refusal, whole};
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::Origin;
 use crate::service::admit::requests;
@@ -45,19 +46,20 @@ impl KvCluster for Service {
 
     async fn sessions(&self, ctx: Ctx, request: SessionsRequest) -> Result<SessionTable, KvError> {
         let admitted = self.admit(&ctx, Operation::Sessions).await?;
-        let (running, count) = (admitted.running, request.count.min(SESSIONS_LISTED_MAX) as usize);
+        let running = admitted.running;
+        let count = request.count.min(SESSIONS_LISTED_MAX) as usize;
         admitted.serve(async { Ok::<_, KvError>(running.node.sessions(count)) }).await
     }
 
     async fn end_sessions(&self, ctx: Ctx, which: EndSessions) -> Result<SessionsEnded, KvError> {
         let admitted = self.admit(&ctx, Operation::EndSessions).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         admitted.serve(sessions::end(running, which, deadline)).await
     }
 
     async fn snapshot(&self, ctx: Ctx) -> Result<SnapshotOffer, KvError> {
         let admitted = self.admit(&ctx, Operation::Snapshot).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         admitted.serve(admin::snapshot(running, deadline)).await
     }
 
@@ -77,7 +79,7 @@ impl Service {
     ) -> Result<Result<Changed, ChangeError>, Error> {
         let admitted =
             self.admit(origin, Operation::MemberChange(&AdminAction::Members(change.clone()))).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = async { requests::split_refusal(admin::member_change(running, change, deadline).await) };
         admitted.serve_as(work, requests::members_changed).await
     }
@@ -90,7 +92,7 @@ impl Service {
     ) -> Result<Result<Changed, RosterError>, Error> {
         let admitted =
             self.admit(origin, Operation::MemberChange(&AdminAction::Roster(change.clone()))).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = roster::change_roster(running, change, deadline);
         admitted.serve_as(work, requests::roster_changed).await
     }
@@ -103,7 +105,7 @@ impl Service {
         is_raised: bool,
     ) -> Result<bool, Error> {
         let admitted = self.admit(origin, Operation::Alarm).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = alarms::change(running, raised, is_raised, deadline);
         admitted.serve(work).await
     }
@@ -127,9 +129,9 @@ impl Service {
             return admitted.serve(whole::only_whole(node, node.export_own())).await;
         }
         let admitted = self.admit(origin, Operation::Snapshot).await?;
-        let (node, deadline) = (&admitted.running.node, admitted.deadline);
+        let node = &admitted.running.node;
         // If the quorum is lost meanwhile, the next attempt must still find time.
-        let deadline = deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
+        let deadline = admitted.deadline.min(self.runtime.now() + 2 * ELECTION_TIME);
         admitted.serve(whole::only_whole(node, node.export(deadline))).await
     }
 }

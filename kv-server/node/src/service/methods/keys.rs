@@ -13,6 +13,7 @@ use kv_server_machine::native_txn::Commit;
 use rpc_core::rpc::Ctx;
 
 use crate::service::admit::admission::Load;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Origin, WriteId};
 use crate::service::admit::requests;
@@ -71,7 +72,7 @@ impl Kv for Service {
 
     async fn get(&self, ctx: Ctx, request: GetRequest) -> Result<GetReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Get(&request.key)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let read = move || read::get(running, request.clone(), deadline);
         admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
@@ -82,7 +83,7 @@ impl Kv for Service {
 
     async fn range(&self, ctx: Ctx, request: RangeRequest) -> Result<RangeReply, KvError> {
         let admitted = self.admit(&ctx, Operation::Range(&request.keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let load = Load::of_read(&request.keys);
         let read =
             move || read_aside(&self.workers, load, read::range(running.clone(), request.clone(), deadline));
@@ -174,7 +175,7 @@ impl Service {
         request: ReadRequest,
     ) -> Result<ReadReply, Error> {
         let admitted = self.admit(origin, Operation::Read(&request.keys)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let confirmed = admitted.access.confirm_read(&running.node, &request, deadline).await;
         let read = || read::read(running.clone(), request.clone(), deadline);
         let work = async {
@@ -200,7 +201,7 @@ impl Service {
         request: VersionsRequest,
     ) -> Result<HistoryReply, Error> {
         let admitted = self.admit(origin, Operation::Versions(&request.key)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let read = move || read::versions(running, request.clone(), deadline);
         admitted.serve_as(self.admission.turns.serve(deadline, read), requests::read).await
     }
@@ -213,7 +214,7 @@ impl Service {
     ) -> Result<SpaceReply, Error> {
         let range = KeyRange::of_prefix(request.prefix.clone());
         let admitted = self.admit(origin, Operation::Range(&range)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let login = admitted.access.login.clone();
         let work = async {
             let reply = aside(&self.workers, space::count(running.clone(), request, deadline)).await?;
@@ -233,7 +234,7 @@ impl Service {
         let origin = Origin::Local { context, deadline: self.runtime.now() + context.timeout };
         let mut admitted = self.admit(origin, Operation::Operate).await?;
         drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let work = hash::hash(&self.runtime, &self.admission, running, context, revision, deadline);
         admitted.serve(work).await
     }
@@ -258,7 +259,7 @@ impl Service {
     ) -> Result<Vec<Option<u64>>, Error> {
         assert!(leases.len() <= RENEWALS_MAX, "the renewals of a request fit into one entry");
         let admitted = self.admit(origin, Operation::Renew(leases)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let login = admitted.access.login.clone();
         let work = async {
             if let Some(cluster) = cluster {
@@ -276,7 +277,7 @@ impl Service {
         request: LeasesRequest,
     ) -> Result<LeasesReply, Error> {
         let admitted = self.admit(origin, Operation::Leases(&request)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         admitted.serve(list::list(running, request, deadline)).await
     }
 
@@ -289,7 +290,7 @@ impl Service {
         let LeaseKeysRequest { lease, after, consistency, .. } = request;
         let listing = LeasesRequest { from: lease, limit: 1, keys: true, consistency };
         let admitted = self.admit(origin, Operation::Leases(&listing)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let read = async {
             let read = running
                 .read(consistency.into(), deadline, |rows| lease_keys::page(rows, lease, &after))

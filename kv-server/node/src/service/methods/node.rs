@@ -70,7 +70,8 @@ impl KvNode for Service {
 
     async fn connections(&self, ctx: Ctx, request: ConnectionsRequest) -> Result<Connections, KvError> {
         let admitted = self.admit(&ctx, Operation::Connections).await?;
-        let (running, now) = (admitted.running, self.runtime.now());
+        let running = admitted.running;
+        let now = self.runtime.now();
         admitted.serve(async { Ok::<_, Error>(admin::connections(running, request, now)) }).await
     }
 

@@ -6,6 +6,7 @@ use kv_client_protocol::api::{
 use rpc_core::rpc::Ctx;
 
 use crate::service::Service;
+use crate::service::admit::admitted::Admitted;
 use crate::service::admit::operation::Operation;
 use crate::service::admit::origin::{Origin, WriteId};
 use crate::service::users::auth;
@@ -36,7 +37,7 @@ impl Service {
         question: AuthQuestion,
     ) -> Result<AuthAnswer, Error> {
         let admitted = self.admit(origin, Operation::Auth(&question)).await?;
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         admitted.serve(auth::answer(running, &question, deadline)).await
     }
 
@@ -50,7 +51,7 @@ impl Service {
         // A login mostly waits, and each host may have a limited number of them.
         drop(admitted.permit.take());
         let address = origin.client_address().ip();
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         admitted.serve(self.logins().log_in(running, credentials, address, deadline)).await
     }
 }

@@ -23,7 +23,7 @@ impl Watches<'_> {
     ) -> Result<AuditReply, KvError> {
         // As a watch, this mostly waits.
         drop(admitted.permit.take());
-        let (running, deadline) = (admitted.running, admitted.deadline);
+        let Admitted { running, deadline, .. } = admitted;
         let AuditRequest { keys, after, wait_ms } = request;
         let poll =
             self.long_poll(origin, &admitted, &ChangesRequest { keys, after, wait_ms, previous: false });
