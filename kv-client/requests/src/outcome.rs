@@ -213,27 +213,7 @@ impl Refusal {
         match self {
             Self::Unreachable { .. } => "unreachable",
             Self::Node(error) if Denial::of(error) == Some(Denial::Increment) => "rejected",
-            Self::Node(error) => match error {
-                KvError::NotLeader { .. } => "not_leader",
-                KvError::NoQuorum => "no_quorum",
-                KvError::Busy { .. } => "busy",
-                KvError::TooLarge { .. } => "too_large",
-                KvError::TooManyKeys { .. } => "too_many_keys",
-                KvError::EmptyKey => "empty_key",
-                KvError::SessionsFull => "sessions_full",
-                KvError::SessionExpired => "session_expired",
-                KvError::Stale => "stale",
-                KvError::RecordsFull => "records_full",
-                KvError::Draining => "draining",
-                KvError::NotMember { .. } => "not_member",
-                KvError::ForeignCluster { .. } => "foreign_cluster",
-                KvError::Deadline => "deadline",
-                KvError::Denied { .. } => "denied",
-                KvError::Disk { .. } => "disk",
-                KvError::DiskFull { .. } => "disk_full",
-                KvError::Compacted { .. } => "compacted",
-                KvError::Unknown => "unknown",
-            },
+            Self::Node(error) => error.code(),
         }
     }
 

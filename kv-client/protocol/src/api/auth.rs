@@ -299,11 +299,19 @@ impl AuthChange {
     /// # Errors
     /// [`KvError::Denied`] with a sentence that names the limit, or [`KvError::TooLarge`].
     pub fn check(&self) -> Result<(), KvError> {
+        self.check_as()
+    }
+
+    /// As [`AuthChange::check`], for a caller whose errors tell an empty name from other refusals.
+    ///
+    /// # Errors
+    /// As [`AuthChange::check`].
+    pub fn check_as<E: From<KvError> + From<AuthError>>(&self) -> Result<(), E> {
         let check = |name: &str, missing: AuthError| match name.len() {
-            0 => Err(missing.into()),
+            0 => Err(E::from(missing)),
             size if size > NAME_SIZE_MAX => {
                 let reason = format!("the name has {size} bytes, more than the limit of {NAME_SIZE_MAX}");
-                Err(KvError::Denied { reason })
+                Err(KvError::Denied { reason }.into())
             }
             _ => Ok(()),
         };
@@ -313,22 +321,24 @@ impl AuthChange {
             Self::Enable | Self::Disable => Ok(()),
             Self::AddUser { name, password } => {
                 user(name)?;
-                password.as_deref().map_or(Ok(()), check_password)
+                Ok(password.as_deref().map_or(Ok(()), check_password)?)
             }
             Self::DeleteUser(name) => user(name),
-            Self::ChangePassword { name, password } => user(name).and_then(|()| check_password(password)),
+            Self::ChangePassword { name, password } => {
+                user(name).and_then(|()| Ok(check_password(password)?))
+            }
             Self::SetKey { name, key } if key.len() == PUBLIC_KEY_SIZE => user(name),
             Self::SetKey { key, .. } => {
                 let reason = format!("a public key has {PUBLIC_KEY_SIZE} bytes, not {}", key.len());
-                Err(KvError::Denied { reason })
+                Err(KvError::Denied { reason }.into())
             }
             Self::GrantRole { user: name, role: granted }
             | Self::RevokeRole { user: name, role: granted } => user(name).and_then(|()| role(granted)),
             Self::AddRole(name) | Self::DeleteRole(name) => role(name),
             Self::GrantPermission { role: name, permission } => {
-                role(name).and_then(|()| permission.keys.check())
+                role(name).and_then(|()| Ok(permission.keys.check()?))
             }
-            Self::RevokePermission { role: name, keys } => role(name).and_then(|()| keys.check()),
+            Self::RevokePermission { role: name, keys } => role(name).and_then(|()| Ok(keys.check()?)),
         }
     }
 }

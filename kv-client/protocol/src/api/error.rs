@@ -168,6 +168,31 @@ impl KvError {
         !matches!(self, Self::Unknown)
     }
 
+    /// Returns the variant as one word, for programs (listed in docs/reference/json.md).
+    pub fn code(&self) -> &'static str {
+        match self {
+            Self::NotLeader { .. } => "not_leader",
+            Self::NoQuorum => "no_quorum",
+            Self::Busy { .. } => "busy",
+            Self::TooLarge { .. } => "too_large",
+            Self::TooManyKeys { .. } => "too_many_keys",
+            Self::EmptyKey => "empty_key",
+            Self::SessionsFull => "sessions_full",
+            Self::SessionExpired => "session_expired",
+            Self::Stale => "stale",
+            Self::RecordsFull => "records_full",
+            Self::Draining => "draining",
+            Self::NotMember { .. } => "not_member",
+            Self::ForeignCluster { .. } => "foreign_cluster",
+            Self::Deadline => "deadline",
+            Self::Denied { .. } => "denied",
+            Self::Disk { .. } => "disk",
+            Self::DiskFull { .. } => "disk_full",
+            Self::Compacted { .. } => "compacted",
+            Self::Unknown => "unknown",
+        }
+    }
+
     /// Returns the leader to ask instead, if the error contains one.
     pub fn leader(&self) -> Option<&Hint> {
         match self {

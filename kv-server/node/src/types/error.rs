@@ -88,7 +88,15 @@ impl Error {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Increment(_) => "rejected",
-            _ => Refusal::from(self.clone()).code(),
+            Self::Unreachable(_) => "unreachable",
+            Self::Store(error) => error.code(),
+            Self::Auth { .. }
+            | Self::LeaseNotFound(_)
+            | Self::LeaseExists(_)
+            | Self::Standby { .. }
+            | Self::Alarm(_)
+            | Self::NoToken(_)
+            | Self::Unsupported(_) => "denied",
         }
     }
 }

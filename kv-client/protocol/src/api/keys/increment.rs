@@ -148,30 +148,32 @@ impl Increments {
     /// # Errors
     /// [`KvError::TooManyKeys`], or [`KvError::Denied`] if they contradict themselves or their transaction.
     pub fn check(&self, transaction: &Transaction, options: Option<&TxnOptions>) -> Result<(), KvError> {
-        self.check_count()?;
-        if let Some(why) = self.contradiction(transaction, options) {
-            return Err(Self::denial(why));
-        }
-        self.ttl_ms().map_or(Ok(()), check_ttl)
+        self.check_as(transaction, options, Self::denial)
     }
 
-    /// Checks their number.
+    /// As [`Increments::check`]. `contradicts` makes the error from the words that describe a contradiction.
     ///
     /// # Errors
-    /// [`KvError::TooManyKeys`].
-    pub fn check_count(&self) -> Result<(), KvError> {
-        if self.0.len() > Self::COUNT_MAX {
-            return Err(KvError::TooManyKeys { count: self.0.len() as u64, max: Self::COUNT_MAX as u64 });
-        }
-        Ok(())
-    }
-
-    /// Returns the way in which they contradict themselves or their transaction, if they do.
-    pub fn contradiction(
+    /// As [`Increments::check`].
+    pub fn check_as<E: From<KvError>>(
         &self,
         transaction: &Transaction,
         options: Option<&TxnOptions>,
-    ) -> Option<&'static str> {
+        contradicts: fn(&'static str) -> E,
+    ) -> Result<(), E> {
+        if self.0.len() > Self::COUNT_MAX {
+            return Err(
+                KvError::TooManyKeys { count: self.0.len() as u64, max: Self::COUNT_MAX as u64 }.into()
+            );
+        }
+        if let Some(why) = self.contradiction(transaction, options) {
+            return Err(contradicts(why));
+        }
+        Ok(self.ttl_ms().map_or(Ok(()), check_ttl)?)
+    }
+
+    /// Returns the way in which they contradict themselves or their transaction, if they do.
+    fn contradiction(&self, transaction: &Transaction, options: Option<&TxnOptions>) -> Option<&'static str> {
         if self.0.iter().filter_map(|it| it.min.zip(it.max)).any(|(min, max)| min > max) {
             return Some("the minimum is above the maximum");
         }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kv_client_protocol::api::{
-    AuthChange, AuthError, AuthQuestion, KeyRange, KvError, LeasesRequest, PAGE_KEYS_MAX, Transaction,
-    TtlEventsRequest, TxnOptions, WaitRequest, WriteOp, check_key,
+    AuthChange, AuthQuestion, KeyRange, LeasesRequest, PAGE_KEYS_MAX, Transaction, TtlEventsRequest,
+    TxnOptions, WaitRequest, WriteOp, check_key,
 };
 use kv_server_machine as machine;
 use kv_server_machine::rights::Needs;
@@ -308,7 +308,7 @@ impl Operation<'_> {
             Self::Commit(transaction, Some(options)) => transaction.check_with(options),
             Self::Get(key) | Self::Versions(key) => check_key(key),
             Self::Range(keys) | Self::Watch(keys) | Self::Read(keys) | Self::Changes(keys) => keys.check(),
-            Self::AuthChange(change) => return check_names(change),
+            Self::AuthChange(change) => return change.check_as(),
             // The HTTP server has checked them against its settings.
             Self::ReadTxn(_) | Self::WriteTxn(_) => Ok(()),
             Self::OpenSession
@@ -339,12 +339,4 @@ impl Operation<'_> {
 fn is_plain_put(txn: &Txn) -> bool {
     txn.compare.is_empty()
         && matches!(txn.success[..], [Op::Put(Put { value: Some(_), lease: Some(0), previous: false, .. })])
-}
-
-/// Checks a change of users or roles. Clients of etcd tell an empty name from other refusals.
-fn check_names(change: &AuthChange) -> Result<(), Error> {
-    let Err(error) = change.check() else { return Ok(()) };
-    let empty =
-        [AuthError::UserEmpty, AuthError::RoleEmpty].into_iter().find(|empty| error == KvError::from(*empty));
-    Err(empty.map_or_else(|| error.into(), Error::from))
 }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Transaction, check_ttl};
+use kv_client_protocol::api::{Caller, KvError, TTL_MS_MAX, Transaction};
 use kv_server_machine::native_txn::{Commit, Rejection, uses_plain};
 use raft_node::command::Record;
 use rpc_core::runtime::{Instant, Runtime};
@@ -41,12 +41,8 @@ pub(crate) struct Committed {
 impl NativeTxn {
     /// Checks that the increments fit the rest of the transaction.
     pub(crate) fn new(mut commit: Commit) -> Result<Self, Error> {
-        commit.increments.check_count()?;
-        if let Some(why) = commit.increments.contradiction(&commit.transaction, commit.options.as_ref()) {
-            return Err(Error::Increment(why));
-        }
+        commit.increments.check_as(&commit.transaction, commit.options.as_ref(), Error::Increment)?;
         if let Some(ttl_ms) = commit.increments.ttl_ms() {
-            check_ttl(ttl_ms)?;
             // The state machine grants this lease only if an increment creates its key.
             commit.transaction.grant_ms = Some(ttl_ms);
             commit.is_bound = true;
@@ -128,7 +124,7 @@ async fn wait_until_moved(
     let is_plain = || running.node.look(|rows, _| uses_plain(rows, commit));
     while is_plain().map_err(|error| KvError::Disk { reason: error.to_string() })? {
         if runtime.now() >= deadline {
-            return Err(KvError::Denied { reason: results::sentence(Rejection::PlainKeys) });
+            return Err(results::error(Rejection::PlainKeys).into());
         }
         runtime.sleep(MOVE_PAUSE).await;
     }

@@ -5,9 +5,8 @@ use std::{io, mem};
 
 use kv_client_protocol::api::{
     Branch, CommitReply, Denial, Increments, KvError, Operation, OperationResult, Performed, Transaction,
-    Wanted, no_lease,
+    Wanted,
 };
-use kv_server_machine::alarms::Alarm;
 use kv_server_machine::native_txn::{Path, Rejection, TransactionAnswer};
 use kv_server_machine::{CHANGED_KEYS_MAX, keys};
 use raft_node::command::{Record, Verdict};
@@ -203,53 +202,45 @@ impl Results<'_> {
     }
 }
 
-const NOT_A_NUMBER: &str = "the value is not a decimal 64-bit integer without spaces or a line break";
-const OVERFLOW: &str = "the sum would overflow a signed 64-bit integer";
-
 /// Returns the error for a refusal.
 pub(crate) fn error(rejection: Rejection) -> Error {
+    let denied = |reason: &str| Error::from(KvError::Denied { reason: reason.to_owned() });
     match rejection {
-        Rejection::NoLease(lease @ 1..) => Error::LeaseNotFound(lease),
+        Rejection::NoLease(0) => denied("a key is put with a new lease, but none was granted"),
+        Rejection::NoLease(lease) => Error::LeaseNotFound(lease),
         Rejection::LeaseExists(lease) => Error::LeaseExists(lease),
         Rejection::Denied(error) => error.into(),
         Rejection::Standby(standby) => proposal::too_late(standby),
         Rejection::Alarm(kind) => Error::Alarm(kind.into()),
-        Rejection::NotANumber => Error::Increment(NOT_A_NUMBER),
-        Rejection::Overflow => Error::Increment(OVERFLOW),
-        other => KvError::Denied { reason: sentence(other) }.into(),
+        Rejection::NotANumber => {
+            Error::Increment("the value is not a decimal 64-bit integer without spaces or a line break")
+        }
+        Rejection::Overflow => Error::Increment("the sum would overflow a signed 64-bit integer"),
+        Rejection::Limit => denied("the transaction exceeds a limit of the store"),
+        // Only the record of a write from below format level 7 has this outcome.
+        Rejection::TooManyKeys => denied(&format!(
+            "{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many",
+            Denial::TOO_MANY_KEYS
+        )),
+        Rejection::Twice => denied("the transaction changes a key twice"),
+        Rejection::PlainKeys => denied(
+            "the keys of this range are still being moved to a new format; until then, only single keys can be removed \
+             and compared",
+        ),
+        Rejection::KeyNotFound => denied("a put keeps the value or the lease of a key that does not exist"),
+        Rejection::Compacted => denied("a range asks for a revision that is no longer kept"),
+        Rejection::FutureRevision => denied("a range asks for a revision that does not exist yet"),
+        Rejection::KeepsTooMuch => denied("the values that the puts keep are too large together"),
+        Rejection::TooManyRanges => denied("too many deletes name a range"),
+        Rejection::Outpaced => denied("the compared keys change faster than they can be compared"),
     }
 }
 
-/// Returns the reason of a refusal.
-pub(crate) fn sentence(refused: Rejection) -> String {
-    match refused {
-        Rejection::Limit => "the transaction exceeds a limit of the store".to_owned(),
-        // Only the record of a write from below format level 7 has this outcome.
-        Rejection::TooManyKeys => {
-            format!("{} {CHANGED_KEYS_MAX} keys, and a lease has at most as many", Denial::TOO_MANY_KEYS)
-        }
-        Rejection::Twice => "the transaction changes a key twice".to_owned(),
-        Rejection::PlainKeys => {
-            "the keys of this range are still being moved to a new format; until then, only single keys can be removed \
-             and compared"
-                .to_owned()
-        }
-        Rejection::LeaseExists(lease) => {
-            format!("the id {lease:x} is not free: a lease has it, or the store gives it itself")
-        }
-        Rejection::NoLease(0) => "a key is put with a new lease, but none was granted".to_owned(),
-        Rejection::NoLease(lease) => no_lease(lease),
-        Rejection::Denied(error) => error.to_string(),
-        Rejection::Standby(standby) => proposal::too_late(standby).to_string(),
-        Rejection::Alarm(kind) => Alarm::from(kind).sentence().to_owned(),
-        Rejection::KeyNotFound => "a put keeps the value or the lease of a key that does not exist".to_owned(),
-        Rejection::Compacted => "a range asks for a revision that is no longer kept".to_owned(),
-        Rejection::FutureRevision => "a range asks for a revision that does not exist yet".to_owned(),
-        Rejection::KeepsTooMuch => "the values that the puts keep are too large together".to_owned(),
-        Rejection::TooManyRanges => "too many deletes name a range".to_owned(),
-        Rejection::NotANumber => format!("{}: {NOT_A_NUMBER}", Denial::INCREMENT),
-        Rejection::Overflow => format!("{}: {OVERFLOW}", Denial::INCREMENT),
-        Rejection::Outpaced => "the compared keys change faster than they can be compared".to_owned(),
+/// Returns the reason of a refusal, as [`CommitReply::Rejected`] has it.
+fn sentence(rejection: Rejection) -> String {
+    match KvError::from(error(rejection)) {
+        KvError::Denied { reason } if !matches!(rejection, Rejection::Standby(_)) => reason,
+        error => error.to_string(),
     }
 }
 
