@@ -259,7 +259,7 @@ impl Volume for SimVolume {
         Ok(())
     }
 
-    fn create_folder(&self, folder: &str) -> io::Result<()> {
+    fn create_dir(&self, folder: &str) -> io::Result<()> {
         if self.modified(folder).is_none() {
             self.change(true)?.insert(folder, Content::Folder);
         }

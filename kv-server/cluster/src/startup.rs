@@ -281,7 +281,7 @@ impl StartupConfig {
                     if lasted >= LOST_TIME {
                         return End::Lost(notice.clone());
                     }
-                } else if !is_told && lasted >= notice.advice.patience() {
+                } else if !is_told && lasted >= notice.advice.grace_period() {
                     self.surroundings.advise(Some(&notice::with_extents(server, &decision, notice.clone())));
                     is_told = true;
                 }

@@ -1,4 +1,4 @@
-//! This node's replica, as requests, backups and following use it: proposals, refusals, readiness and threads.
+//! This node's replica, as requests, backups and standbys use it: proposals, refusals and readiness.
 //! It admits no request, and knows no API.
 
 pub(crate) mod in_flight;
@@ -7,5 +7,5 @@ pub mod proposal;
 pub mod quotas;
 pub mod readiness;
 pub mod refusal;
+pub(crate) mod while_awaited;
 pub mod whole;
-pub(crate) mod workers;

@@ -37,7 +37,7 @@ use self::users::{Logins, UsersState};
 use self::watches::{Watches, WatchesState};
 use crate::measure::Measures;
 use crate::replica::memory_budget::MemoryBudget;
-use crate::replica::workers::{WhileAwaited, Workers};
+use crate::replica::while_awaited::WhileAwaited;
 use crate::replica::{readiness, refusal};
 use crate::types::Error;
 
@@ -55,7 +55,8 @@ pub(crate) mod watches;
 /// Service of one node. Each module has a struct for its state, whose fields are private unless other modules need them.
 pub struct Service {
     pub(crate) runtime: Runtime,
-    pub(crate) workers: Workers,
+    /// Threads that serve requests, so that the thread of consensus need not. Their instants are not those of the node.
+    pub(crate) workers: Runtime,
     /// Set when the node is running. Earlier requests wait for it.
     running: SetOnce<Running>,
     /// Set when the node starts to stop.
@@ -96,7 +97,7 @@ impl Service {
     ) -> Self {
         let memory = Arc::new(MemoryBudget::new(config.memory));
         Self {
-            workers: Workers::new(config.workers.as_ref().unwrap_or(&runtime).clone()),
+            workers: config.workers.as_ref().unwrap_or(&runtime).clone(),
             running: SetOnce::new(),
             draining: SetOnce::new(),
             removals_reported: Arc::default(),
@@ -196,7 +197,7 @@ impl Service {
 /// Performs a read for a call over UDP. Unless it is small, a worker does that, because the call has arrived on the thread
 /// of consensus.
 async fn read_aside<T: Send + 'static>(
-    workers: &Workers,
+    workers: &Runtime,
     load: Load,
     read: impl Future<Output = Result<T, Error>> + Send + 'static,
 ) -> Result<T, Error> {
@@ -208,10 +209,10 @@ async fn read_aside<T: Send + 'static>(
 
 /// Has a worker do a part of a call over UDP.
 async fn aside<T: Send + 'static, E: From<KvError> + Send + 'static>(
-    workers: &Workers,
+    workers: &Runtime,
     work: impl Future<Output = Result<T, E>> + Send + 'static,
 ) -> Result<T, E> {
-    let done = WhileAwaited::new(workers.runtime().spawn("read", work)).await;
+    let done = WhileAwaited::new(workers.spawn("read", work)).await;
     done.unwrap_or_else(|_| Err(KvError::Draining.into()))
 }
 

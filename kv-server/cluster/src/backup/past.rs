@@ -9,9 +9,9 @@ use kv_client_protocol::api::{
     KeyRange, KvError, PAGE_KEYS_MAX, PAGE_SIZE_FULL, PastKey, PastPage, PastReply, PastRequest, Point,
 };
 use kv_server_machine::keys::PLAIN_SIZE_FULL;
-use kv_server_machine::standby::Relations;
 use kv_server_machine::{KvMachine, compaction, keys, standby};
 use kv_server_node::service::Running;
+use kv_server_node::service::hook::relations;
 use raft_node::Node;
 use raft_node::machine::VersionsRead;
 use rpc_core::runtime::{Instant, Runtime};
@@ -56,7 +56,7 @@ pub(crate) async fn read_past(
     if revision.is_some_and(|revision| revision < compacted) {
         return Ok(hidden());
     }
-    let question = Question { request, oldest, replaced_at: relations(running).replaced_at };
+    let question = Question { request, oldest, replaced_at: relations(&running.node).replaced_at };
     Ok(match backups.lookups.page(&question, deadline.min(runtime.now() + WAIT_MAX)).await {
         PastReply::Unreachable(reason) => PastReply::Unreachable(format!("{history}, and {reason}")),
         // Only the backups knew the revision of this time.
@@ -68,7 +68,7 @@ pub(crate) async fn read_past(
 /// Refuses the page for a time that lies among the revisions of a former source. They have the time of their arrival, which
 /// can be hours after that of their write.
 pub(crate) fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
-    let (PastReply::Page(page), Some(switched)) = (&reply, relations(running).switched) else {
+    let (PastReply::Page(page), Some(switched)) = (&reply, relations(&running.node).switched) else {
         return reply;
     };
     if page.revision >= switched.revision {
@@ -83,11 +83,6 @@ pub(crate) fn unless_copied(running: &Running, reply: PastReply) -> PastReply {
         reason.push_str(&format!("; the last one that had arrived at that time is {}", page.revision));
     }
     PastReply::Unreachable(reason)
-}
-
-fn relations(running: &Running) -> Relations {
-    // The node notices a failed disk by itself.
-    running.node.look(|rows, _| Relations::read(rows)).unwrap_or_default()
 }
 
 /// Returns a page of the keys at a revision, or `None` if it is not in the history.

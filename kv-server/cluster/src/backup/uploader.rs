@@ -64,7 +64,7 @@ impl Uploader<'_> {
         }
     }
 
-    /// Finds the series, and the place at which the last uploader has stopped. With `accepts_gap`, it begins at the present.
+    /// Finds the series, and the position at which the last uploader has stopped. With `accepts_gap`, it begins at the present.
     async fn resume(&self, accepts_gap: bool) -> Result<(Catalogue, Cursor), Error> {
         let Inspector { node, archive, .. } = self.inspector;
         self.inspector.catch_up().await?;

@@ -23,7 +23,7 @@ pub(super) enum By {
 pub(super) fn begin(volume: &dyn Volume) -> io::Result<()> {
     // This makes room on a full disk.
     volume.remove(BALLAST)?;
-    volume.create_folder(MOVING)
+    volume.create_dir(MOVING)
 }
 
 /// Sets the data aside, or completes that. Returns the name of its directory, which is a data directory too.

@@ -1,4 +1,4 @@
-//! The members of etcd that a takeover has to hear, and this node's place among them.
+//! The members of etcd that a takeover has to hear, and which of them this node is.
 
 use kv_client_protocol::api::peer_address;
 use kv_etcd_file::folder::Member;

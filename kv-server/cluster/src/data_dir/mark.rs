@@ -89,7 +89,7 @@ pub(super) fn renew(runtime: &Runtime, volume: &dyn Volume, imported: Option<&Re
 
     if imported.is_none() {
         // Installers learn from these two paths that a member has begun.
-        volume.create_folder(WAL)?;
+        volume.create_dir(WAL)?;
         if volume.size(DATABASE).is_none() {
             volume.write(DATABASE, STAND_IN)?;
         }

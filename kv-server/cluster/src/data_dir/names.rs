@@ -73,7 +73,7 @@ pub(super) fn is_bystander(name: &str) -> bool {
     kept.contains(&name) || is_damaged || is_leftover || aside_number(name).is_some()
 }
 
-/// Returns the path of `name` in `folder`, which is empty for the data directory itself.
-pub fn inside(folder: &str, name: &str) -> String {
-    if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") }
+/// Returns the path of `name` in `dir`, which is empty for the data directory itself.
+pub fn inside(dir: &str, name: &str) -> String {
+    if dir.is_empty() { name.to_owned() } else { format!("{dir}/{name}") }
 }

@@ -30,9 +30,9 @@ impl Directory {
 }
 
 impl Volume for Directory {
-    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+    fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in if_present(fs::read_dir(self.path.join(folder)))?.into_iter().flatten() {
+        for entry in if_present(fs::read_dir(self.path.join(dir)))?.into_iter().flatten() {
             names.push(entry?.file_name().to_string_lossy().into_owned());
         }
         names.sort_unstable();
@@ -57,14 +57,14 @@ impl Volume for Directory {
         write(&self.path.join(file), text).map_err(|error| named(file, &error))
     }
 
-    fn create_folder(&self, folder: &str) -> io::Result<()> {
-        create_folder(&self.path.join(folder)).map_err(|error| named(folder, &error))
+    fn create_dir(&self, dir: &str) -> io::Result<()> {
+        create_dir(&self.path.join(dir)).map_err(|error| named(dir, &error))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to)).map_err(|error| named(from, &error))?;
-        sync_folder_of(&self.path.join(to))?;
-        sync_folder_of(&self.path.join(from))
+        sync_parent(&self.path.join(to))?;
+        sync_parent(&self.path.join(from))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -72,27 +72,27 @@ impl Volume for Directory {
         let Some(found) = if_present(path.symlink_metadata())? else { return Ok(()) };
         let removed = if found.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
         removed.map_err(|error| named(name, &error))?;
-        sync_folder_of(&path)
+        sync_parent(&path)
     }
 
     fn lock(&self) -> Result<Box<dyn Send>, OpenError> {
         Ok(Box::new(real::lock(&self.path)?))
     }
 
-    fn files(&self, folder: &str) -> Option<Arc<dyn Files>> {
-        Some(real::files(&self.path.join(folder).join(FILES)))
+    fn files(&self, dir: &str) -> Option<Arc<dyn Files>> {
+        Some(real::files(&self.path.join(dir).join(FILES)))
     }
 
-    fn open(&self, folder: &str) -> Result<Disk, OpenError> {
-        real::open_existing(&self.path.join(folder))
+    fn open(&self, dir: &str) -> Result<Disk, OpenError> {
+        real::open_existing(&self.path.join(dir))
     }
 
     fn create(&self) -> Result<Disk, OpenError> {
         Ok(NewFolder::make_among_others(&self.path)?.disk().clone())
     }
 
-    fn usage(&self, folder: &str) -> io::Result<u64> {
-        usage(&self.path.join(folder))
+    fn usage(&self, dir: &str) -> io::Result<u64> {
+        usage(&self.path.join(dir))
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
@@ -117,9 +117,9 @@ impl Volume for Directory {
 ///
 /// # Errors
 /// Fails if the directory cannot be read.
-pub fn usage(folder: &Path) -> io::Result<u64> {
+pub fn usage(dir: &Path) -> io::Result<u64> {
     let mut sum = 0;
-    for entry in fs::read_dir(folder)? {
+    for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let taken = entry.metadata().and_then(|metadata| match metadata.is_dir() {
             true => usage(&entry.path()),
@@ -136,25 +136,25 @@ pub fn usage(folder: &Path) -> io::Result<u64> {
 
 /// Creates or replaces a file that only its owner can read.
 fn write(file: &Path, text: &str) -> io::Result<()> {
-    create_folder(parent(file))?;
+    create_dir(parent(file))?;
     let temporary = file.with_extension(TEMPORARY);
     let mut written = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     written.write_all(text.as_bytes())?;
     written.sync_all()?;
     fs::rename(temporary, file)?;
-    sync_folder_of(file)
+    sync_parent(file)
 }
 
-fn create_folder(folder: &Path) -> io::Result<()> {
+fn create_dir(dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
-        folder.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
+        dir.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()).collect();
     // The directories above a new data directory must stay open to the user who will own it.
-    fs::create_dir_all(parent(folder))?;
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-    missing.into_iter().try_for_each(sync_folder_of)
+    fs::create_dir_all(parent(dir))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    missing.into_iter().try_for_each(sync_parent)
 }
 
-fn sync_folder_of(path: &Path) -> io::Result<()> {
+fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent(path))?.sync_all()
 }
 

@@ -36,7 +36,7 @@ impl Plan {
         }
     }
 
-    /// Returns the node's place among the members of etcd, until it has one in the cluster that has taken over.
+    /// Returns the node's membership in etcd, until it is a member of the cluster that has taken over.
     pub fn inherited_membership(&self) -> Option<&EtcdMembership> {
         let is_settled =
             self.stored_id().is_some() && self.state.own.glance().is_some_and(|own| own.is_settled);

@@ -84,11 +84,10 @@ impl DataDirState {
         numbers.sort_unstable();
         let asides = numbers.into_iter().map(|number| Aside::read(volume, names::aside(number))).collect();
 
-        let mut subfolders =
-            names.iter().filter(|name| names::aside_number(name).is_none() && *name != MOVING);
+        let mut subdirs = names.iter().filter(|name| names::aside_number(name).is_none() && *name != MOVING);
         let misplaced_etcd = match own {
             Data::Missing if has_etcd(volume, "") => Some(String::new()),
-            Data::Missing => subfolders.find(|name| has_etcd(volume, &inside(name, MEMBER))).cloned(),
+            Data::Missing => subdirs.find(|name| has_etcd(volume, &inside(name, MEMBER))).cloned(),
             _ => None,
         };
         Ok(Self {
@@ -146,15 +145,15 @@ impl DataDirState {
 }
 
 impl Data {
-    fn read(volume: &dyn Volume, folder: &str) -> Self {
-        let Ok(names) = volume.list(folder) else { return Self::Unreadable };
+    fn read(volume: &dyn Volume, dir: &str) -> Self {
+        let Ok(names) = volume.list(dir) else { return Self::Unreadable };
         if names.iter().any(|name| name == UNFINISHED) {
             return Self::Unfinished;
         }
         if !names.iter().any(|name| names::is_storage(name)) {
             return Self::Missing;
         }
-        match volume.files(folder).map(|files| offline::glance(&*files)) {
+        match volume.files(dir).map(|files| offline::glance(&*files)) {
             None | Some(Ok(None)) => Self::Nameless,
             Some(Ok(Some(glance))) => Self::Node(Box::new(glance)),
             Some(Err(_)) => Self::Unreadable,

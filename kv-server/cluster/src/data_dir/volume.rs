@@ -11,7 +11,7 @@ use raft_node::disk::{Disk, Files};
 /// call returns.
 pub trait Volume: Send + Sync {
     /// Returns the sorted names in a directory, or none if there is no such directory.
-    fn list(&self, folder: &str) -> io::Result<Vec<String>>;
+    fn list(&self, dir: &str) -> io::Result<Vec<String>>;
 
     /// Returns the size of a file in bytes, if it exists.
     fn size(&self, file: &str) -> Option<u64>;
@@ -26,7 +26,7 @@ pub trait Volume: Send + Sync {
     fn write(&self, file: &str, text: &str) -> io::Result<()>;
 
     /// Creates a directory and those above it, unless they exist.
-    fn create_folder(&self, folder: &str) -> io::Result<()>;
+    fn create_dir(&self, dir: &str) -> io::Result<()>;
 
     /// Moves a file or a directory atomically.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
@@ -37,17 +37,17 @@ pub trait Volume: Send + Sync {
     /// Keeps other processes out until the result is dropped. An open storage has the same lock.
     fn lock(&self) -> Result<Box<dyn Send>, OpenError>;
 
-    /// Returns the files of the storage in `folder`, without opening it; `None` if there are none.
-    fn files(&self, folder: &str) -> Option<Arc<dyn Files>>;
+    /// Returns the files of the storage in `dir`, without opening it; `None` if there are none.
+    fn files(&self, dir: &str) -> Option<Arc<dyn Files>>;
 
     /// Opens the storage in a set-aside directory.
-    fn open(&self, folder: &str) -> Result<Disk, OpenError>;
+    fn open(&self, dir: &str) -> Result<Disk, OpenError>;
 
     /// Creates the file `UNFINISHED`, and then an empty storage in the place of an unfinished one.
     fn create(&self) -> Result<Disk, OpenError>;
 
     /// Returns the number of bytes that the files in a directory take on the disk.
-    fn usage(&self, folder: &str) -> io::Result<u64>;
+    fn usage(&self, dir: &str) -> io::Result<u64>;
 
     /// Returns the space on the disk.
     fn space(&self) -> io::Result<DiskSpace>;

@@ -11,14 +11,14 @@ use raft_node::mvcc::Export;
 
 use super::{password, permission};
 
-/// Writes the file in `folder`, and returns it at its beginning. It has no name, so it is gone when it is closed.
+/// Writes the file in `dir`, and returns it at its beginning. It has no name, so it is gone when it is closed.
 /// Blocks on the disk, and ends early once `is_wanted` returns false.
 pub(crate) async fn write(
     mut export: Export,
-    folder: &Path,
+    dir: &Path,
     is_wanted: &(dyn Fn() -> bool + Sync),
 ) -> io::Result<File> {
-    let mut writer = Writer::new(tempfile::tempfile_in(folder)?);
+    let mut writer = Writer::new(tempfile::tempfile_in(dir)?);
     let mut auth_rows = AuthRows::default();
     while let Some(rows) = export.load_rows().await? {
         if !is_wanted() {
@@ -50,7 +50,7 @@ pub(crate) async fn write(
     let settings = auth::settings(&auth_rows)?;
     writer.auth(!settings.secret.is_empty(), settings.revision);
 
-    let mut file = tempfile::tempfile_in(folder)?;
+    let mut file = tempfile::tempfile_in(dir)?;
     let mut buffered = BufWriter::with_capacity(BUFFER_SIZE, &mut file);
     writer.finish(revision, &mut buffered)?;
     buffered.flush()?;

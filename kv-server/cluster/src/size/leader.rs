@@ -116,10 +116,10 @@ impl<'a> Leader<'a> {
     /// Returns the steps to `size`. Waits a moment for silent voters, since a new leader has not heard from all yet.
     async fn plan(&self, size: u64) -> Resize {
         let runtime = self.runtime;
-        let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
+        let deadline = self.deadline.min(runtime.now() + SILENCE_MAX);
         loop {
             let plan = plan::resize(&self.view(), size);
-            if !matches!(plan, Resize::QuorumAtRisk { .. }) || runtime.now() >= patience {
+            if !matches!(plan, Resize::QuorumAtRisk { .. }) || runtime.now() >= deadline {
                 return plan;
             }
             runtime.sleep(LOOK_INTERVAL).await;
@@ -143,11 +143,11 @@ impl<'a> Leader<'a> {
     /// Returns the incarnation of the node that answers at `address`.
     async fn incarnation_at(&self, address: &str) -> Option<u128> {
         let runtime = self.runtime;
-        let patience = self.deadline.min(runtime.now() + SILENCE_MAX);
-        while runtime.now() < patience {
+        let deadline = self.deadline.min(runtime.now() + SILENCE_MAX);
+        while runtime.now() < deadline {
             if let Some(socket) = self.running.node.address_of(address) {
                 let status =
-                    KvNodeClient::new(self.running.peer.remote(socket)).status().deadline(patience).await;
+                    KvNodeClient::new(self.running.peer.remote(socket)).status().deadline(deadline).await;
                 return status.ok().map(|status| status.incarnation);
             }
             runtime.sleep(LOOK_INTERVAL).await;

@@ -14,6 +14,7 @@ use kv_server_machine::standby::{Fence, OldSite, Relations, StandbyState};
 use kv_server_machine::{KvMachine, rows_of, standby};
 use kv_server_node::replica::memory_budget::MemoryBudget;
 use kv_server_node::replica::refusal;
+use kv_server_node::service::hook;
 use kv_server_node::types::Error;
 use parking_lot::{Mutex, MutexGuard};
 use raft_node::Node;
@@ -285,9 +286,9 @@ impl Replicator {
         self.links.to(config, Pair { standby, source }).map_err(SourceError::Refused)
     }
 
-    /// Returns the relations that this node has applied. The node notices a failed disk by itself.
+    /// Returns the relations that this node has applied.
     pub(crate) fn relations(&self) -> Relations {
-        self.node.look(|rows, _| Relations::read(rows)).unwrap_or_default()
+        hook::relations(&self.node)
     }
 
     /// Returns the kind of the source, if there is one.

@@ -72,7 +72,7 @@ pub enum Advice {
 
 impl Advice {
     /// Returns how long the cause must last before it is reported. Shorter ones are a part of every start.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn grace_period(&self) -> Duration {
         match self {
             Self::StartFounders(_)
             | Self::Reclaim(_)

@@ -20,7 +20,7 @@ pub(super) async fn until_due(startup: &StartupConfig, server: &Server) {
         if !is_stuck(server) {
             stuck_since = startup.runtime.now();
         }
-        if startup.runtime.now() - stuck_since < PATIENCE {
+        if startup.runtime.now() - stuck_since < STUCK_TIMEOUT {
             continue;
         }
 
@@ -79,4 +79,4 @@ async fn running_unheard(startup: &StartupConfig, server: &Server) -> Option<Str
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Time in which members that start together with this one still count.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STUCK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -19,14 +19,13 @@ pub(super) fn of(startup: &StartupConfig, server: &Server, decision: &Decision) 
         Decision::Leave(departure) if departure.has_writes => (departure.cause.clone(), Advice::Salvage),
         Decision::Leave(_) => return None,
     };
-    if let Some(folder) = &startup.standing.keys_in
+    if let Some(dir) = &startup.standing.keys_in
         && matches!(decision, Decision::Wait(Wait::Cluster | Wait::Home(_)))
         && !matches!(advice, Advice::AwaitNames(_))
     {
-        let cause = format!(
-            "{cause}. It bootstraps no empty cluster, because {folder}/ in its data directory has keys"
-        );
-        return Some(Notice { cause, advice: Advice::Reclaim(folder.clone()) });
+        let cause =
+            format!("{cause}. It bootstraps no empty cluster, because {dir}/ in its data directory has keys");
+        return Some(Notice { cause, advice: Advice::Reclaim(dir.clone()) });
     }
     let cause = match server.node().comparison(decision) {
         Some(comparison) => format!("{cause}. {comparison}"),

@@ -25,10 +25,10 @@ pub(super) async fn delete_spare(startup: &StartupConfig, server: &Server) {
     };
 
     for copy in state.spare_copies(cluster) {
-        let folder = startup.data_dir.clone();
+        let data_dir = startup.data_dir.clone();
         let name = copy.clone();
         // Large files take seconds to delete, and this is the thread of consensus.
-        match on_thread(&startup.runtime, "old copies", async move { folder.delete_copy(&name) }).await {
+        match on_thread(&startup.runtime, "old copies", async move { data_dir.delete_copy(&name) }).await {
             Ok(()) => startup
                 .surroundings
                 .tell(&format!("the damaged data in {copy} is deleted, because this member votes again")),

@@ -14,7 +14,7 @@ use super::notice;
 use super::setup::StartupConfig;
 use crate::server::Server;
 
-/// Asks the cluster for this node's place until it has one.
+/// Asks the cluster to admit this node again, until it is a member.
 pub(super) async fn take_place(startup: &StartupConfig, server: &Server) {
     if startup.server.size.is_some() {
         return;

@@ -1,4 +1,4 @@
-//! Notices of a node that has data but no place. The cluster does not tell a node that it was removed: the node only
+//! Notices of a node that has data but is no member. The cluster does not tell a node that it was removed: the node only
 //! hears no leader any more, so it asks the other members.
 
 use raft_node::status::{Phase, Status};

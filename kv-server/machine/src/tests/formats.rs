@@ -167,7 +167,8 @@ fn transactions_leases_and_alarms() {
 
 #[test]
 fn changes_of_users_and_roles() {
-    let (user, role) = (|| "user".to_owned(), || "role".to_owned());
+    let user = || "user".to_owned();
+    let role = || "role".to_owned();
     let imported = Password::bcrypt(format!("$2a$10${}", ".".repeat(53)).as_bytes()).unwrap();
     let tokens = vec![TokenId { user: user(), first_end_s: 3 }];
     let commands = [
@@ -432,7 +433,8 @@ fn digests_of_requests() {
 
     assert_section("digest of a compaction", &[digest(&TransactionCommand::Compact(256))]);
 
-    let (user, role) = (|| "user".to_owned(), || "role".to_owned());
+    let user = || "user".to_owned();
+    let role = || "role".to_owned();
     let changes = [
         AuthChange::Enable,
         AuthChange::Disable,

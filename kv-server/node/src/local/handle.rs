@@ -9,7 +9,7 @@ use tokio::sync::SetOnce;
 
 use super::repeat::{Failure, repeat};
 use super::writer::{Write, Writer};
-use crate::replica::workers::WhileAwaited;
+use crate::replica::while_awaited::WhileAwaited;
 use crate::service::admit::origin::Origin;
 use crate::service::{Running, Service};
 use crate::types::{Answer, Error, RequestContext, WriteError, Written};
@@ -70,16 +70,16 @@ impl LocalNode {
         let _ = self.0.started.set(Started { running, inside: Arc::new(inside) });
     }
 
-    /// Closes the sessions of the HTTP server within `patience`, except for those with a write of unknown outcome.
-    pub async fn close(&self, patience: Duration) {
+    /// Closes the sessions of the HTTP server within `timeout`, except for those with a write of unknown outcome.
+    pub async fn close(&self, timeout: Duration) {
         if self.started().is_some() {
-            let context = RequestContext { timeout: patience, ..RequestContext::internal() };
+            let context = RequestContext { timeout: timeout, ..RequestContext::internal() };
             let closed = self.ask_node(context, |call| async move {
                 call.writer().close(call.deadline).await;
                 Ok(())
             });
             // A session that is not closed expires.
-            let _ = self.0.runtime.timeout(patience, closed).await;
+            let _ = self.0.runtime.timeout(timeout, closed).await;
         }
     }
 
@@ -217,7 +217,7 @@ impl Started {
     {
         let service = self.service();
         let runtime = match thread {
-            Thread::Worker => service.workers.runtime(),
+            Thread::Worker => &service.workers,
             Thread::Node => service.runtime(),
         };
         runtime.spawn("port request", request(self.call(context)))

@@ -131,7 +131,8 @@ impl Subscription {
     /// Reads a page of the last update. Each call returns the same changes. Fails with `Compacted` if the node no
     /// longer has them. The read takes a turn of the node, so it must be polled to its end, or dropped.
     pub fn read(&self, page: &Page) -> Answer<Vec<Change>> {
-        let (mut source, page) = (self.subscriber.source(), *page);
+        let mut source = self.subscriber.source();
+        let page = *page;
         let compacted = self.node.compacted();
         let read = move |rows: &dyn VersionsRead, found: Vec<Changed>| {
             let mut previous_left = usize::MAX;

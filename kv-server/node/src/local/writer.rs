@@ -122,7 +122,7 @@ pub(super) struct Write<'a> {
     sequence_guard: Mutex<Option<SequenceGuard>>,
 }
 
-/// Place of a write in its session. If its outcome is unknown at the end, it holds the floor back until it is resolved.
+/// Slot of a write in its session. If its outcome is unknown at the end, it holds the floor back until it is resolved.
 #[derive(Clone, Copy)]
 struct SequenceGuard {
     token: Token,

@@ -54,7 +54,7 @@ impl AdmissionState {
         node: &NodeConfig,
         transport: &endpoint::Config,
     ) -> Self {
-        // The same limit as that of the endpoint.
+        // The endpoint has the same limit.
         let answers_size_max = transport.answers_bytes_max.max(transport.message_size_max as u64);
         Self {
             runtime: runtime.clone(),

@@ -20,7 +20,7 @@ impl Service {
     /// Starts the tasks that `config` needs. They run on the workers, because they may wait for the disk.
     pub fn spawn_tasks(self: &Arc<Self>, config: ServiceConfig, node: &Node<KvMachine>, peer: &Peer) {
         if let Some(shares) = config.memory {
-            let runtime = self.workers.runtime();
+            let runtime = &self.workers;
             let keeper = Keeper {
                 runtime: runtime.clone(),
                 node: node.clone(),
@@ -47,7 +47,7 @@ impl Service {
         // The metrics need the totals even if no write asks for them.
         let service = Arc::clone(self);
         let node = node.clone();
-        self.workers.runtime().spawn("quotas", async move {
+        self.workers.spawn("quotas", async move {
             while !service.draining.initialized() {
                 service.keys.prefix_quotas.count_all(&node).await;
                 let _ = service.runtime.timeout(COUNT_PAUSE, service.draining.wait()).await;

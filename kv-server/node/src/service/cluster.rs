@@ -28,7 +28,7 @@ pub struct ClusterState {
     usage: Option<fn() -> Option<Usage>>,
     /// See [`ServiceConfig::http_url`].
     pub(super) http_url: Option<String>,
-    /// Whether the cluster has removed this node.
+    /// Tells whether the cluster has removed this node.
     pub removal: removal::Removal,
     /// Members that do not answer it.
     pub silences: silence::Silences,

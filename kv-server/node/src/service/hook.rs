@@ -70,7 +70,7 @@ impl Running {
     /// As [`Running::check_cluster`], for revisions and leases. Those of a source continue in its standby.
     pub(super) fn check_lineage(&self, named: u128) -> Result<(), KvError> {
         let checked = self.check_cluster(named);
-        if checked.is_err() && self.predecessor() == Some(named) {
+        if checked.is_err() && relations(&self.node).predecessor() == Some(named) {
             return Ok(());
         }
         checked
@@ -79,17 +79,17 @@ impl Running {
     /// Returns the cluster that gives the revisions of this one. A client can then continue at the source, too.
     pub(super) fn lineage(&self) -> Result<u128, KvError> {
         if self.node.look(|rows, _| standby::role(rows)) == Some(Standby::Follows)
-            && let Some(source) = self.predecessor()
+            && let Some(source) = relations(&self.node).predecessor()
         {
             return Ok(source);
         }
         self.cluster()
     }
+}
 
-    fn predecessor(&self) -> Option<u128> {
-        // The node notices a failed disk by itself.
-        self.node.look(|rows, _| Relations::read(rows)).ok()?.predecessor()
-    }
+/// Returns the relations to other clusters that a node has applied. The node notices a failed disk by itself.
+pub fn relations(node: &Node<KvMachine>) -> Relations {
+    node.look(|rows, _| Relations::read(rows)).unwrap_or_default()
 }
 
 /// Checks that the keys of a node may be read now.

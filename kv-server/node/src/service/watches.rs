@@ -15,7 +15,6 @@ use tokio::sync::SetOnce;
 use super::Running;
 use super::admit::AdmissionState;
 use crate::replica::memory_budget::MemoryBudget;
-use crate::replica::workers::Workers;
 
 /// Open watches of both ports.
 pub(crate) struct WatchesState {
@@ -32,7 +31,7 @@ pub(crate) struct Watches<'a> {
     pub(super) state: &'a WatchesState,
     pub(crate) running: &'a Running,
     pub(crate) runtime: &'a Runtime,
-    pub(super) workers: &'a Workers,
+    pub(super) workers: &'a Runtime,
     pub(super) admission: &'a AdmissionState,
     /// Set when the node starts to stop, which ends all calls that wait.
     pub(crate) draining: &'a SetOnce<()>,

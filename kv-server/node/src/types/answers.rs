@@ -275,7 +275,7 @@ pub struct TooLarge {
     pub size_max: usize,
 }
 
-/// Place in the queue, which is left when this is dropped.
+/// Position in the queue, which is left when this is dropped.
 struct QueueGuard<'a> {
     reader: &'a Reader,
     ticket: Ticket,

@@ -226,7 +226,7 @@ impl Drop for Turn {
     }
 }
 
-/// Place in a queue, which is left when this is dropped.
+/// Position in a queue, which is left when this is dropped.
 struct QueueGuard<'a> {
     gate: &'a Arc<Gate>,
     client: Client,

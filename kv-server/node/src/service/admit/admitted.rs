@@ -432,7 +432,7 @@ impl Counts {
     }
 }
 
-/// Permit for a request in flight. Dropping it releases the place.
+/// Permit for a request in flight. Dropping it releases its slot.
 pub(in crate::service) struct Permit<'a> {
     in_flight: &'a AtomicUsize,
     /// Number of requests in flight, including this one.

@@ -41,8 +41,8 @@ impl<N: Copy + Eq> Busiest<N> {
             self.sets = vec![[None; ROWS_PER_SET]; 1 << SET_BITS];
         }
         // Fibonacci hashing: the upper bits of the product depend on all bits of the digest.
-        let place = digest.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SET_BITS);
-        let set = &mut self.sets[place as usize];
+        let index = digest.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - SET_BITS);
+        let set = &mut self.sets[index as usize];
 
         if let Some(row) = set.iter_mut().flatten().find(|row| row.digest == digest && row.name == *name) {
             row.counts.merge(counts);

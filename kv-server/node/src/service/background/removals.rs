@@ -31,7 +31,7 @@ const FINISH_TIME: Duration = Duration::from_secs(2);
 impl Service {
     /// Reports the keys that are removed from now on, until the node has stopped.
     pub(super) fn report_removals(&self, node: &Node<KvMachine>, log: Arc<dyn AuditLog>) {
-        let runtime = self.workers.runtime();
+        let runtime = &self.workers;
         let reporter = Reporter { runtime: runtime.clone(), node: node.clone(), reported: node.pin(), log };
         let finished = Arc::clone(&self.removals_reported);
         runtime.spawn("removed keys", async move {

@@ -1,5 +1,6 @@
 //! Keys of the cluster that this node accepts, for those who change them.
 
+use rpc_core::runtime::Runtime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use rpc_core::peer::PeerInfo;
 use rpc_core::rpc::Ctx;
 use rpc_core::security::{Identity, KeyId, PublicKey};
 
-use crate::replica::workers::{WhileAwaited, Workers};
+use crate::replica::while_awaited::WhileAwaited;
 use crate::service::Running;
 
 /// Returns the keys that this node accepts, and the clients that lack the newest one.
 pub(in crate::service) async fn key_use(
     shown: &Arc<ShownKeys>,
-    workers: &Workers,
+    workers: &Runtime,
     running: &Running,
     ctx: &Ctx,
 ) -> KeyUse {
@@ -39,7 +40,7 @@ pub(in crate::service) async fn key_use(
         let node = running.node.clone();
         let new = keys.newest().id();
         let listing = async move { shown.files(&node, new, may_see_names) };
-        let listed = WhileAwaited::new(workers.runtime().spawn("key files", listing)).await;
+        let listed = WhileAwaited::new(workers.spawn("key files", listing)).await;
         // The node notices a failed disk by itself.
         answer.user_files = listed.ok().and_then(Result::ok);
     }

@@ -6,10 +6,10 @@ use kv_server_machine::KvMachine;
 use raft_node::Node;
 use raft_node::minute::Summary;
 use raft_node::timings::Stage;
+use rpc_core::runtime::Runtime;
 
 use super::admin::microseconds;
 use crate::replica::readiness;
-use crate::replica::workers::Workers;
 use crate::service::admit::recent::LastMinute;
 use crate::service::watches::WatchesState;
 use crate::service::{Running, aside};
@@ -20,7 +20,7 @@ const ROWS_MAX: usize = 100;
 
 /// Returns the report about the last minute. A worker ranks the clients and prefixes.
 pub(in crate::service) async fn report(
-    workers: &Workers,
+    workers: &Runtime,
     watches: &WatchesState,
     node: &Node<KvMachine>,
     minute: LastMinute,

@@ -13,7 +13,6 @@ use super::store_quota::Quota;
 use crate::replica::in_flight::{InFlight, Usage};
 use crate::replica::memory_budget::{self, MemoryBudget};
 use crate::replica::quotas::{ActiveQuota, PrefixQuota, PrefixQuotas, QuotaUse};
-use crate::replica::workers::Workers;
 use crate::service::{Running, aside};
 use crate::types::Error;
 
@@ -22,7 +21,7 @@ use crate::types::Error;
 pub(in crate::service) struct Space<'a> {
     pub(in crate::service) running: &'a Running,
     pub(in crate::service) runtime: &'a Runtime,
-    pub(in crate::service) workers: &'a Workers,
+    pub(in crate::service) workers: &'a Runtime,
     pub(in crate::service) memory: &'a MemoryBudget,
     pub(in crate::service) store_quota: &'a Quota,
     pub(in crate::service) prefix_quotas: &'a Arc<PrefixQuotas>,

@@ -173,8 +173,8 @@ impl Watches<'_> {
         let sets = Arc::clone(&self.state.wait_sets);
         let handle = SetHandle { calls: sender.clone(), owner, slot_count: Arc::clone(&set.slot_count) };
         sets.handles().insert(name.clone(), handle);
-        let runtime = self.workers.runtime().clone();
-        self.workers.runtime().spawn("wait set", async move {
+        let runtime = self.workers.clone();
+        self.workers.spawn("wait set", async move {
             set.serve(calls, &runtime).await;
             sets.handles().remove(&name);
         });

@@ -101,7 +101,7 @@ impl<'a> Watches<'a> {
         self.state.hub.get_or_init(|| {
             Arc::new(Hub::new(
                 self.running.node.clone(),
-                self.workers.runtime().clone(),
+                self.workers.clone(),
                 Arc::clone(&self.admission.queues),
             ))
         })

@@ -41,7 +41,7 @@ struct Holding<W> {
     signals: Arc<Signals>,
 }
 
-/// Place among the waiters of one reader. Small answers go first.
+/// Position among the waiters of one reader. Small answers go first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket {
     is_large: bool,
@@ -55,7 +55,7 @@ struct Queued<W> {
     waiter: W,
 }
 
-/// Place of a reader among those that wait.
+/// Position of a reader among those that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     held: usize,

@@ -25,7 +25,7 @@ pub(super) struct FairQueue<C, W> {
     next_ticket: u64,
 }
 
-/// Place of a waiter.
+/// Position of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
 

@@ -178,7 +178,7 @@ impl Pages for Cursor {
     }
 }
 
-/// Place of a key in the answer.
+/// Position of a key in the answer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     property: Property,

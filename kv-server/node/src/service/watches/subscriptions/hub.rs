@@ -196,7 +196,7 @@ fn rights_revision(rows: &dyn VersionsRead) -> u64 {
 
 /// Number of comparisons of a key with a range after which the other tasks run.
 const RANGES_COMPARED_MAX: usize = 16_384;
-/// Pause if the node has no place for another call that waits for an entry.
+/// Pause if the node has no slot for another call that waits for an entry.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// Interval at which the task looks for a leader, and reminds it of the watches.
 const TICK: Duration = Duration::from_millis(500);

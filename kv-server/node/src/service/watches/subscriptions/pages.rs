@@ -30,7 +30,7 @@ pub(super) struct Feed {
 
 type Plans = BTreeMap<(Selection, Division), Box<(Wanted, Plan)>>;
 
-/// Places at which an update may end.
+/// Positions at which an update may end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Division {
     /// Between revisions. A stream sends any number of pages one after the other.

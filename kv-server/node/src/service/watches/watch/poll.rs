@@ -32,7 +32,7 @@ pub(crate) struct LongPoll<'a> {
 /// Answer to a long poll.
 pub(crate) struct Found<T> {
     pub(crate) changes: Vec<T>,
-    /// Place at which the next call continues.
+    /// Position at which the next call continues.
     pub(crate) next: Position,
 }
 

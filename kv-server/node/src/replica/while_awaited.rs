@@ -1,23 +1,9 @@
-//! Threads that serve requests, so that the thread of consensus need not (docs/internals/architecture.md).
+//! A task that belongs to the future that waits for it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use rpc_core::runtime::{Aborted, Runtime, Task};
-
-/// Workers of one node. Without any, as in a simulation, its own runtime does their work.
-pub(crate) struct Workers(Runtime);
-
-impl Workers {
-    pub(crate) fn new(runtime: Runtime) -> Self {
-        Self(runtime)
-    }
-
-    /// Returns their runtime. Its instants are not those of the node.
-    pub(crate) fn runtime(&self) -> &Runtime {
-        &self.0
-    }
-}
+use rpc_core::runtime::{Aborted, Task};
 
 /// Task that ends when its result is no longer awaited.
 pub(crate) struct WhileAwaited<T>(Option<Task<T>>);
