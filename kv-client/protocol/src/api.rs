@@ -107,9 +107,7 @@ pub const CHANGED_KEYS_MAX: usize = 4_096;
 pub const TTL_MS_MIN: u64 = 1_000;
 /// Maximum time to live of a lease in milliseconds: 400 days.
 pub const TTL_MS_MAX: u64 = 400 * 24 * 60 * 60 * 1_000;
-/// Width of the window of sequences in a session. A write must satisfy `sequence - floor < SEQUENCE_WINDOW`.
-/// Otherwise it is refused with [`KvError::RecordsFull`].
-pub const SEQUENCE_WINDOW: u64 = 960;
+pub use raft_types::session::SEQUENCE_WINDOW;
 /// Maximum number of sessions in a cluster. When it is reached, opening a session fails with
 /// [`KvError::SessionsFull`].
 pub const SESSIONS_MAX: usize = 100_000;

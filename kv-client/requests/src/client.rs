@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_types::Token;
 use rpc_core::driver::names::Resolver;
 use rpc_core::peer::Peer;
 use rpc_core::rpc::{Call, CallError, CallOutcome, Calling, Code, Never, Remote, RpcError};
@@ -48,8 +49,7 @@ use crate::outcome::{Outcome, Reason, Refusal, WriteError};
 use crate::request::inner::{Inner, Parts};
 use crate::request::ledger::{Ledger, Retry};
 use crate::request::retry::{Kind, Limit, send_with_retries};
-use crate::request::session::{Full, SessionId, WriteEnd};
-use crate::token::Token;
+use crate::request::session::{Full, SessionId, WriteEnd, id_of, resolved_end};
 
 /// Default timeout of a request.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
@@ -216,7 +216,7 @@ impl Client {
         };
         let resolved = self.ask(Kind::Proposal, call).await?;
         if let Resolved::Settled(reply) = &resolved {
-            inner.sessions().end(id, token.sequence, WriteEnd::resolved(reply));
+            inner.sessions().end(id, token.sequence, resolved_end(reply));
             inner.room.notify_waiters();
         }
         Ok(resolved)
@@ -506,7 +506,7 @@ impl Client {
             refusal => refusal,
         })?;
         inner.follow(opened.leader.as_ref());
-        inner.sessions().add(nonce, &opened, asked);
+        inner.sessions().add(nonce, id_of(&opened), Duration::from_millis(opened.lifetime_ms), asked);
         Ok(())
     }
 
@@ -730,7 +730,7 @@ impl Write {
         let resolved = owner.request(Kind::Proposal, self.deadline, owner.remotely(call)).await;
         let Ok(Resolved::Settled(reply)) = resolved else { return None };
         matches!(reply, WriteReply::RolledBack { .. } | WriteReply::Rejected { .. })
-            .then(|| WriteEnd::resolved(&reply))
+            .then(|| resolved_end(&reply))
     }
 }
 

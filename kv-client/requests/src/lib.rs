@@ -18,7 +18,6 @@ mod outcome;
 pub mod plant;
 mod recipes;
 mod request;
-mod token;
 
 use kv_client_protocol::{api, endpoint, into_bytes};
 
@@ -41,10 +40,10 @@ pub use console::{
 #[cfg(feature = "cli")]
 pub use console::{log_fields, point};
 pub use outcome::{Committed, Outcome, Reason, Refusal, WriteError};
+pub use raft_types::{Token, TokenError};
 pub use recipes::election::{Election, Lead, Leaders};
 pub use recipes::lease::KeptLease;
 pub use recipes::lock::{HeldLock, Lock};
 pub use recipes::queue::{AcquireError, QueueStore, ReleaseError, TTL_DEFAULT, wait_until_first};
 pub use request::session;
 pub use rpc_core::driver::names::{Resolver, SystemNames};
-pub use token::{Token, TokenError};

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use raft_types::Token;
+
 use crate::api::{AuthError, Denial, KvError, WriteReply};
-use crate::token::Token;
 
 /// Outcome of a write. [`Outcome::committed`] converts it to a `Result`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,6 +2,8 @@
 
 #![expect(missing_docs, reason = "each bug has its description")]
 
+pub use raft_types::plant::RECORD_REPLAYED;
+use raft_types::plant::{FLOOR_TOO_HIGH, SEQUENCE_REUSED};
 use rpc_core::plant::Bug;
 
 /// Bugs of the client.
@@ -17,10 +19,6 @@ pub const BUGS: [Bug; 7] = [
 
 pub(crate) const FAIL_ON_TIMEOUT: Bug =
     Bug::new("fail-on-timeout", "a write that was not answered in time is called not committed");
-pub(crate) const SEQUENCE_REUSED: Bug =
-    Bug::new("sequence-reused", "a new write takes the sequence of one whose outcome is unknown");
-pub(crate) const FLOOR_TOO_HIGH: Bug =
-    Bug::new("floor-too-high", "the floor passes writes whose outcome is unknown");
 pub const RESULT_SAVED_LATE: Bug =
     Bug::new("result-saved-late", "the result of a flow's step is saved after the next step began");
 pub const DECISION_WRITTEN_TWICE: Bug = Bug::new(
@@ -34,6 +32,3 @@ pub const CANCEL_WITHOUT_UNDO: Bug =
 
 /// Bugs that only copies of a client reveal.
 pub const CLONE_BUGS: &[Bug] = &[RECORD_REPLAYED, rpc_core::plant::ANSWER_OF_COPY];
-/// Bug of client and server.
-pub const RECORD_REPLAYED: Bug =
-    Bug::new("record-replayed", "a write gets the record of its number, whichever write has made that");

@@ -4,5 +4,4 @@ pub(crate) mod inner;
 pub(crate) mod ledger;
 pub(crate) mod retry;
 mod router;
-pub(crate) mod sequences;
 pub mod session;

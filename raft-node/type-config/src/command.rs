@@ -6,6 +6,7 @@
 //! short names in the attributes below.
 
 use bytes::Bytes;
+pub use raft_types::session::SEQUENCE_WINDOW;
 use rpc_core::rpc::codec;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -289,10 +290,6 @@ pub const REPLY_SIZE_MAX: usize = DETAIL_SIZE_MAX + 128;
 pub const SESSIONS_MAX: usize = 100_000;
 /// Maximum number of records (sequences at or above the floor) per session.
 pub const RECORDS_PER_SESSION_MAX: usize = SEQUENCE_WINDOW as usize + RESOLVES_AHEAD_MAX;
-/// Width of the window of recorded writes. A write is recorded if its sequence is less than this above the
-/// session's floor, and otherwise refused ([`Reply::RecordsFull`]). There is thus always space for its record
-/// and for a resolve. Clients keep the range of their unanswered sequences below this width.
-pub const SEQUENCE_WINDOW: u64 = 960;
 /// Maximum number of tombstones per session at [`SEQUENCE_WINDOW`] or more above its floor. They come from
 /// resolves of writes that were ahead of the last applied floor.
 pub const RESOLVES_AHEAD_MAX: usize = 64;

@@ -4,7 +4,10 @@
 
 mod lineage;
 mod numbering;
+pub mod plant;
 mod roster;
+pub mod session;
+mod token;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -14,6 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use self::lineage::{Descent, Lineage, Tip};
 pub use self::numbering::Numbering;
 pub use self::roster::{FindError, Profile, Roster, RosterChange, RosterError, RosterMember};
+pub use self::token::{Token, TokenError};
 
 /// Role of a node in a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_types::Token;
 use rpc_core::rpc::Remote;
 
 use super::poll_time::WAIT_SHORT_MS;
@@ -18,7 +19,6 @@ use crate::api::{
 use crate::client::{Client, Write, WriteId};
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::request::retry::Kind;
-use crate::token::Token;
 
 /// Outcome of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

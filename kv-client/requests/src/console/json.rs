@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raft_types::Token;
 use serde::Serialize;
 
 use crate::api::{QuotaStatus, SpaceReply, SpaceUse};
 use crate::outcome::{Outcome, Reason};
-use crate::token::Token;
 
 /// JSON of a write or a resolve. The first four fields are always present.
 #[derive(Debug, Default, Serialize)]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft_types::Token;
 use rpc_core::rpc::{CallError, Code, RpcError};
 
 use super::session::Doubt;
@@ -9,7 +10,6 @@ use crate::api::{KvError, Standby};
 use crate::endpoint::Endpoint;
 use crate::outcome::{Reason, Refusal, WriteError};
 use crate::plant;
-use crate::token::Token;
 
 /// Number of attempts in a row that a standby may refuse: more than it has nodes.
 const FOLLOWERS_ASKED_MAX: usize = 7;

@@ -5,11 +5,12 @@
 //! because etcd's clients expect that.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use kv_client_protocol::api::{KvError, OpenRequest, ResolveRequest, Resolved, WriteReply};
 use kv_client_requests::Token;
-use kv_client_requests::session::{Doubt, Full, SessionId, Sessions, WriteEnd};
+use kv_client_requests::session::{Doubt, Full, SessionId, Sessions, WriteEnd, id_of, resolved_end};
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core::runtime::Instant;
 use tokio::sync::Notify;
@@ -53,7 +54,7 @@ impl Writer {
         let attempt = || self.service.resolve_for(origin, request.clone());
         let resolved = repeat(self.service.runtime(), deadline, attempt).await?;
         if let Resolved::Settled(reply) = &resolved {
-            self.sessions().end(session_of(token), sequence, WriteEnd::resolved(reply));
+            self.sessions().end(session_of(token), sequence, resolved_end(reply));
             self.room.notify_waiters();
         }
         Ok(resolved)
@@ -105,7 +106,7 @@ impl Writer {
         // Only the session can be in doubt. The write that needs it was never proposed.
         let opened =
             opened.map_err(|error| if error.is_definite() { error } else { KvError::Deadline.into() })?;
-        self.sessions().add(nonce, &opened, asked);
+        self.sessions().add(nonce, id_of(&opened), Duration::from_millis(opened.lifetime_ms), asked);
         Ok(())
     }
 

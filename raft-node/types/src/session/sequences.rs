@@ -9,10 +9,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_types::Numbering;
-
-use crate::api::{SEQUENCE_WINDOW, WriteReply};
+use crate::numbering::Numbering;
 use crate::plant;
+
+/// Width of the window of recorded writes. A write is recorded if its sequence is less than this above the
+/// session's floor, and otherwise refused. There is thus always space for its record and for a resolve. Clients keep
+/// the range of their unanswered sequences below this width.
+pub const SEQUENCE_WINDOW: u64 = 960;
 
 /// Writes of one session.
 #[derive(Debug)]
@@ -47,13 +50,6 @@ pub enum WriteEnd {
     RolledBack,
     /// The client no longer waits for the answer.
     Unknown,
-}
-
-impl WriteEnd {
-    /// Returns the end of a write that a resolve has settled.
-    pub fn resolved(reply: &WriteReply) -> Self {
-        if matches!(reply, WriteReply::RolledBack { .. }) { Self::RolledBack } else { Self::Recorded }
-    }
 }
 
 impl Sequences {

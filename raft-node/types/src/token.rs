@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::numbering::Numbering;
+
 /// Identifies one write: (cluster, session, sequence), with the time until which it can be resolved.
 ///
 /// As text: `kv1-` and 71 characters of base 32 (Crockford's alphabet in lower case) over, big-endian:
@@ -23,7 +25,7 @@ pub struct Token {
 impl Token {
     /// Returns whether the sequence has a stamp, so that no copy of the client gives it to another write.
     pub fn has_stamp(&self) -> bool {
-        raft_types::Numbering::of(self.session).has_stamp(self.sequence)
+        Numbering::of(self.session).has_stamp(self.sequence)
     }
 }
 
