@@ -7,7 +7,6 @@
 pub mod checker;
 pub mod chronicle;
 pub mod cluster;
-pub mod history;
 pub mod invariants;
 pub mod mounts;
 mod operator;
@@ -20,6 +19,8 @@ pub mod runner;
 pub mod simulation;
 pub mod switch;
 pub mod workload;
+
+pub use jepsen_sim::history;
 
 #[doc(hidden)]
 pub use self::operator::search;

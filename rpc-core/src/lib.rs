@@ -87,7 +87,7 @@ pub use rpc_core_transport::{conn, endpoint, plant, security, wire};
 /// Sockets, clocks and keys on disk: the only module that uses the operating system.
 pub mod driver {
     #[doc(inline)]
-    pub use rpc_core_extras::{key_file, shell, text_file};
+    pub use rpc_core_extras::{key_file, parser_error, shell, text_file};
     #[doc(hidden)]
     pub use rpc_core_runtime::driver::Probe;
     #[doc(inline)]

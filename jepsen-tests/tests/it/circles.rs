@@ -13,7 +13,7 @@ use crate::source::collect;
 type Module = Vec<String>;
 
 /// Folders with the source of one program or library each.
-const CRATES: [&str; 25] = [
+const CRATES: [&str; 26] = [
     "rpc-core/runtime/src",
     "rpc-core/transport/src",
     "rpc-core/messages/src",
@@ -39,6 +39,7 @@ const CRATES: [&str; 25] = [
     "kv-server/http/src",
     "kv-server/s3/src",
     "jepsen-tests/src",
+    "jepsen-tests/sim/src",
 ];
 
 /// The attributes of the generated messages name functions for their fields, some of which name messages.

@@ -29,6 +29,7 @@ fn sources() -> Vec<(PathBuf, String)> {
         "kv-server/s3",
         "kv-server/x509",
         "jepsen-tests",
+        "jepsen-tests/sim",
     ] {
         collect(&root.join(folder).join("src"), &mut files);
     }

@@ -9,7 +9,6 @@ pub mod log_fields;
 pub mod memory;
 #[cfg(unix)]
 pub mod ownership;
-pub mod parser_error;
 pub mod period;
 mod platform;
 #[cfg(feature = "cli")]
@@ -19,3 +18,5 @@ pub mod shell;
 pub mod size;
 pub mod survey;
 pub mod terminal;
+
+pub use rpc_core::driver::parser_error;

@@ -13,6 +13,7 @@ pub mod gather;
 #[cfg(feature = "gossip")]
 pub mod gossip;
 pub mod key_file;
+pub mod parser_error;
 mod platform;
 pub mod shell;
 pub mod text_file;

@@ -9,6 +9,7 @@ use std::io::{self, BufRead, Write};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
+use rpc_core::driver::parser_error;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::lines::{self, ReadError};
@@ -71,7 +72,7 @@ pub(super) fn read(input: &mut impl BufRead, before: u64) -> Result<History, Rea
 /// Removes the line number from a JSON error and keeps the column: serde_json sees one line at a time and
 /// always reports line 1.
 fn column_only(error: &serde_json::Error) -> String {
-    kv_client::parser_error::without_value(error).replace(" at line 1 column ", " at column ")
+    parser_error::without_value(error).replace(" at line 1 column ", " at column ")
 }
 
 /// Checks that a process has one operation open at a time, and none after an `info`.

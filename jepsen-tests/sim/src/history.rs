@@ -16,8 +16,7 @@ use rpc_core::driver::text_file;
 
 pub use self::jsonl::HistoryWriter;
 pub use self::lines::{LINE_BYTES_MAX, OPERATIONS_MAX, ReadError};
-pub(crate) use self::operation::Shown;
-pub use self::operation::{Action, Completion, History, Nemesis, Operation, Semantics, Token};
+pub use self::operation::{Action, Completion, History, Nemesis, Operation, Semantics, Shown, Token};
 
 /// Reads a history in any of three formats. The first line that is not blank determines the format:
 ///

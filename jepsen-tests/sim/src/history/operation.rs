@@ -160,7 +160,8 @@ impl fmt::Display for Action {
 }
 
 /// Value of a register for people: quoted and shortened, or `absent`.
-pub(crate) struct Shown<'a>(pub(crate) Option<&'a Bytes>);
+#[derive(Clone, Copy, Debug)]
+pub struct Shown<'a>(pub Option<&'a Bytes>);
 
 impl fmt::Display for Shown<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,0 +1,4 @@
+//! Histories of operations, and their checkers.
+
+pub mod checker;
+pub mod history;
