@@ -11,7 +11,9 @@
 //! - `lifecycle`: from an empty folder to a running Raft
 //! - `requests`: writes, reads, [`backup`]s, and changes of the members
 //! - `service`, `background`: methods for other nodes, and tasks of a running node
-//! - `node`: the public type [`Node`]
+//! - `node`: the public type [`Node`], whose commands are bytes
+//! - `host`: what a node gets from its machine, real or simulated ([`Host`])
+//! - `typed`: a [`typed::Replica`] with your own types, and one call that writes a command. **Begin here.**
 //!
 //! openraft calls this crate through four adapters, each in the layer that it belongs to:
 //!
@@ -29,6 +31,7 @@ mod background;
 mod bootstrap;
 pub mod config;
 mod consensus;
+mod host;
 mod lifecycle;
 mod network;
 mod node;
@@ -43,8 +46,10 @@ mod service;
 pub mod startup;
 mod state;
 mod storage;
+pub mod typed;
 
 pub use config::NodeConfig;
+pub use host::{Blobs, Host};
 pub use network::resolver;
 pub use node::rescue::Rescue;
 pub use node::{Boot, Node};

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 pub use self::copied::CopiedRows;
 pub use self::memo::Memo;
+pub(crate) use self::rollback::Rollback;
 pub use self::row_set::{Removed, RowSet};
 pub use self::versioned::{
     HistoryLimits, Moment, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX,
@@ -17,6 +18,7 @@ use crate::state::levels::LEVEL;
 
 mod copied;
 mod memo;
+mod rollback;
 mod row_set;
 mod versioned;
 

@@ -8,6 +8,7 @@ mod election;
 mod failure;
 mod formation;
 mod full_disks;
+mod host;
 mod leases;
 mod levels;
 mod members;
@@ -24,4 +25,5 @@ mod snapshots;
 mod spare;
 #[path = "../support/mod.rs"]
 mod support;
+mod typed;
 mod witnesses;

@@ -1,126 +1,84 @@
-//! Tests with random faults during writes: afterwards every outcome must be known, and the state must be
-//! their sum.
+//! Random faults during writes.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raft_node::command::Verdict;
-use raft_node::outcome::{NodeRefusal, WriteOutcome};
-use rpc_core::driver::fault::LinkPolicy;
-use rpc_core::random::SeededRandom;
+use jepsen_sim::{Operation, for_seeds};
+use raft_node::typed::{Outcome, Replica, Table};
 use rpc_core::sim::sweep;
 
-use crate::support::cluster::{Cluster, PATIENCE, value};
+use crate::support::typed::{Command, Numbers, start, sum};
 
-/// Alternates random faults and writes. Then all faults end, and every write must be accounted for.
-fn live(seed: u64, faults: &mut BTreeMap<&'static str, u64>) {
-    let (mut cluster, leader) = Cluster::three(seed);
-    let session = cluster.open(leader, 1).id;
-    let mut random = cluster.world.fork_random();
-    let mut unknown = Vec::new();
-    let (mut sum, mut settled) = (0, 0);
-    for sequence in 1..=120 {
-        if let Some(fault) = disturb(&mut cluster, &mut random) {
-            *faults.entry(fault).or_default() += 1;
-        }
-        let numbers: Vec<u64> = cluster.nodes.keys().copied().collect();
-        let number = numbers[draw(&mut random, numbers.len() as u64) as usize];
-        match cluster.write(number, session, sequence, sequence, Duration::from_millis(300)) {
-            WriteOutcome::Settled(record) => {
-                settled += 1;
-                assert_eq!(record.verdict == Verdict::Applied, !record.detail.is_empty(), "seed {seed}");
-                sum += if record.verdict == Verdict::Applied { sequence } else { 0 };
-            }
-            WriteOutcome::Unknown => unknown.push(sequence),
-            WriteOutcome::Refused(_) => {}
-            other => panic!("seed {seed}: {other:?}"),
-        }
-    }
-    assert!(settled > 20, "seed {seed}: only {settled} writes were settled");
-    calm(&mut cluster);
-    for sequence in unknown {
-        let record = loop {
-            match cluster.resolve(1, session, sequence, PATIENCE) {
-                WriteOutcome::Settled(record) => break record,
-                WriteOutcome::Refused(NodeRefusal::LeaseExpired) => cluster.pass(Duration::from_millis(100)),
-                other => panic!("seed {seed}: {other:?}"),
+#[test]
+fn after_random_faults_every_write_is_accounted_for() {
+    let mut unknown_count = 0;
+    for_seeds(sweep::cases(1_000..1_020), |seed| {
+        let mut cluster = start(seed, 3);
+        let report = cluster.run(async |node, operation| {
+            // Each command has its own key, so that one that ended with its node can be told from the others.
+            let key = operation.number().to_string();
+            let node = node.with_timeout(Duration::from_millis(300));
+            (node.write(&Command::Set(key.clone(), 1)).await, key, node.write(&Command::Add(1)).await)
+        });
+        assert_eq!(BTreeSet::from_iter(&report.faults).len(), 7, "not all kinds of faults happened");
+
+        let mut is_committed = |outcome: Outcome<String>| {
+            let Outcome::Unknown(token) = outcome else { return matches!(outcome, Outcome::Committed(_)) };
+            unknown_count += 1;
+            match cluster.on(1, async move |node| node.resolve(token).await) {
+                Ok(Outcome::Committed(_)) => true,
+                Ok(Outcome::NotCommitted(_)) => false,
+                other => panic!("not resolved: {other:?}"),
             }
         };
-        sum += if record.verdict == Verdict::Applied { sequence } else { 0 };
-    }
-    match cluster.write(1, session, 121, 0, PATIENCE) {
-        WriteOutcome::Settled(record) => assert_eq!(value(&record), sum, "seed {seed}"),
-        other => panic!("seed {seed}: {other:?}"),
-    }
-    cluster.agree();
-}
-
-fn draw(random: &mut SeededRandom, below: u64) -> u64 {
-    random.next_u64() % below
-}
-
-/// Applies a random fault. Returns its name, or `None` if nothing happened.
-fn disturb(cluster: &mut Cluster, random: &mut SeededRandom) -> Option<&'static str> {
-    let number = 1 + draw(random, 3);
-    let drawn = draw(random, 24);
-    match drawn {
-        0 if cluster.nodes.len() == 3 => cluster.crash(number),
-        1..=3 => start_all_down(cluster),
-        4 => cluster.isolate(number),
-        5 => {
-            let one_way = LinkPolicy { cut: true, ..LinkPolicy::default() };
-            cluster.world.set_link(number, 1 + number % 3, one_way);
+        let mut added = 0;
+        for (set, key, add) in report.results {
+            let expected = is_committed(set).then_some(1);
+            added += u64::from(is_committed(add));
+            let found = cluster.on(2, async move |node| node.read(|table| table.get(&key)).await);
+            assert_eq!(found.unwrap(), expected);
         }
-        6..=8 => cluster.heal(),
-        9 => cluster.world.pause(number),
-        10..=12 => (1..=3).for_each(|number| cluster.world.resume(number)),
-        13 => cluster.world.set_default_link(LinkPolicy {
-            loss: 100_000,
-            duplicate: 100_000,
-            delay_min_us: 200,
-            delay_max_us: 15_000,
-            ..LinkPolicy::default()
-        }),
-        _ => {
-            cluster.pass(Duration::from_millis(draw(random, 200)));
-            return None;
-        }
-    }
-    match drawn {
-        0 => Some("power cut"),
-        4 | 5 => Some("cut links"),
-        9 => Some("pause"),
-        13 => Some("bad links"),
-        _ => None,
-    }
-}
+        assert!(added > 20, "only {added} writes were committed");
+        assert!((added..=added + report.interrupted as u64).contains(&sum(&cluster, 3)));
 
-fn calm(cluster: &mut Cluster) {
-    (1..=3).for_each(|number| cluster.world.resume(number));
-    cluster.heal();
-    cluster.world.set_default_link(LinkPolicy {
-        delay_min_us: 100,
-        delay_max_us: 500,
-        ..LinkPolicy::default()
+        let nodes = cluster.nodes();
+        cluster.until_all(|node| node.node().status().state_hash == nodes[&1].node().status().state_hash);
     });
-    start_all_down(cluster);
-    cluster.leader();
+    assert!(unknown_count > 0);
 }
 
-/// Starts the nodes that are without power.
-fn start_all_down(cluster: &mut Cluster) {
-    for down in cluster.numbers() {
-        if !cluster.nodes.contains_key(&down) {
-            cluster.start(down);
+async fn register(node: Replica<Numbers>, operation: Operation, is_stale: bool) {
+    let key = operation.random(2).to_string();
+    if operation.random(2) == 0 {
+        let put = operation.put(&key, operation.number().to_string());
+        match node.write(&Command::Set(key, operation.number())).await {
+            Outcome::Committed(_) => put.ok(()),
+            Outcome::NotCommitted(_) => put.fail(),
+            Outcome::Unknown(_) => {}
         }
+        return;
+    }
+    let get = operation.get(&key);
+    let read = |table: &Table<'_, u64>| table.get(&key);
+    if let Ok(value) = if is_stale { node.read_stale(read).await } else { node.read(read).await } {
+        get.ok(value.map(|value| value.to_string().into()));
     }
 }
 
 #[test]
-fn after_random_faults_every_write_is_accounted_for() {
-    let mut faults = BTreeMap::new();
-    for seed in sweep::cases(0..4) {
-        live(1_000 + seed, &mut faults);
-    }
-    assert_eq!(faults.len(), 4, "not all kinds of faults happened: {faults:?}");
+fn reads_and_writes_are_linearizable_and_a_seed_has_one_trace() {
+    for_seeds(sweep::cases(0..20), |seed| {
+        let trace = || {
+            let mut cluster = start(seed, 3);
+            let report = cluster.run(|node, operation| register(node, operation, false));
+            (report.history, cluster.world().trace_hash())
+        };
+        assert_eq!(trace(), trace());
+    });
+}
+
+#[test]
+#[should_panic = "not linearizable"]
+fn the_harness_finds_stale_reads() {
+    for_seeds(0..3, |seed| _ = start(seed, 3).run(|node, operation| register(node, operation, true)));
 }

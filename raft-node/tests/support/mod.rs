@@ -3,6 +3,7 @@
 #![allow(dead_code, reason = "each target uses a part")]
 
 pub(crate) mod cluster;
+pub(crate) mod counter;
 pub(crate) mod leases;
 pub(crate) mod old_copies;
 pub(crate) mod reads;
@@ -11,6 +12,4 @@ pub(crate) mod sessions;
 pub(crate) mod slow_disks;
 pub(crate) mod snapshots;
 pub(crate) mod spare;
-
-#[path = "../../examples/counter/machine.rs"]
-pub(crate) mod counter;
+pub(crate) mod typed;

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 use crate::numbering::Numbering;
 
 /// Identifies one write: (cluster, session, sequence), with the time until which it can be resolved.
@@ -86,6 +88,19 @@ impl FromStr for Token {
         };
         // This also rejects other spellings, which the two spare bits would allow.
         if token.to_string() == text { Ok(token) } else { Err(TokenError::Checksum) }
+    }
+}
+
+/// As text.
+impl Serialize for Token {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Token {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
     }
 }
 

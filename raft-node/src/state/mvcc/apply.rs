@@ -10,10 +10,10 @@ use openraft::type_config::alias::EntryOf;
 use super::forget::{FORGOTTEN_PER_ENTRY, FORGOTTEN_PER_TICK};
 use super::marks::is_common_end;
 use super::replica::Replica;
-use super::view::{LimitExceeded, View};
+use super::view::View;
 use crate::command::{CodecError, Command, DETAIL_SIZE_MAX, Record, Reply, Verdict};
 use crate::disk::damaged;
-use crate::machine::{ApplyContext, HistoryLimits, Moment, StateMachine};
+use crate::machine::{ApplyContext, HistoryLimits, Moment, Rollback, StateMachine};
 use crate::plant;
 use crate::state::cluster_size::ClusterSize;
 use crate::state::damage::is_repairable;
@@ -224,8 +224,8 @@ impl<S: StateMachine> Writer<'_, S> {
         }
         let done =
             View::change(self.replica, index, Bytes::new(), moment, |rows| self.machine.tick(&moment, rows))?;
-        let done = done.unwrap_or_else(|exceeded| {
-            tracing::error!(index, "the state machine's tick is rolled back: {exceeded}");
+        let done = done.unwrap_or_else(|rollback| {
+            tracing::error!(index, "the state machine's tick is rolled back: {rollback}");
             0
         });
         // What is left is removed by the next one.
@@ -259,15 +259,15 @@ impl<S: StateMachine> Writer<'_, S> {
             } else {
                 self.machine.apply_versioned(&moment, rows, body)?
             };
-            LimitExceeded::check("an answer", detail.len(), DETAIL_SIZE_MAX)?;
+            Rollback::check_size("an answer", detail.len(), DETAIL_SIZE_MAX)?;
             Ok(detail)
         })?;
 
         let revision = self.replica.head.timeline.map_or(moment.entry, |timeline| timeline.revision);
         Ok(match applied {
             Ok(detail) => Record { verdict: Verdict::Applied, revision, detail },
-            Err(exceeded) => {
-                Record { verdict: Verdict::RolledBack, revision, detail: exceeded.to_string().into() }
+            Err(rollback) => {
+                Record { verdict: Verdict::RolledBack, revision, detail: rollback.to_string().into() }
             }
         })
     }

@@ -14,7 +14,6 @@ use bytes::Bytes;
 
 use self::command::CommandBytes;
 use self::stored::Part;
-pub(super) use self::undo::LimitExceeded;
 use self::undo::Undo;
 use super::pinned::pins::Pin;
 use super::replica::{LastWrite, Replica};
@@ -28,8 +27,8 @@ use super::versions::kept_changes::KeptChanges;
 use super::waiting::history::RowChange;
 use crate::command::HUGE_COMMAND_SIZE_MAX;
 use crate::machine::{
-    CopiedRows, Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, RowSet, RowVisitor, Rows,
-    RowsRead, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
+    CopiedRows, Memo, Moment, ROW_KEY_SIZE_MAX, ROW_VALUE_SIZE_MAX, Removed, Rollback, RowSet, RowVisitor,
+    Rows, RowsRead, Span, Version, VersionVisitor, VersionedRows, VersionsRead, WRITER_SIZE_MAX, Written,
 };
 use crate::plant;
 use crate::state::head::Timeline;
@@ -98,7 +97,7 @@ impl<'a> View<&'a mut Replica> {
         body: Bytes,
         moment: Moment,
         command: impl FnOnce(&mut dyn VersionedRows) -> io::Result<T>,
-    ) -> io::Result<Result<T, LimitExceeded>> {
+    ) -> io::Result<Result<T, Rollback>> {
         let undo = Undo::begin(replica);
         let (origin, has_revision) = (Origin { index, n: 0 }, moment.level == 0);
         let mut view = Self {
@@ -129,8 +128,8 @@ impl<'a> View<&'a mut Replica> {
             LARGE_LEVEL..HUGE_LEVEL => ROW_VALUE_SIZE_MAX,
             HUGE_LEVEL.. => HUGE_COMMAND_SIZE_MAX,
         };
-        LimitExceeded::check("a key", key.len(), ROW_KEY_SIZE_MAX)?;
-        LimitExceeded::check("a value", value.len(), size_max)
+        Rollback::check_size("a key", key.len(), ROW_KEY_SIZE_MAX)?;
+        Rollback::check_size("a value", value.len(), size_max)
     }
 
     /// Sets or removes a plain row. Watches learn of it if it `is_change`.

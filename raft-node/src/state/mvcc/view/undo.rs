@@ -1,4 +1,4 @@
-//! Rollback of a command that exceeds a limit.
+//! Rollback of a command that exceeds a limit, or is invalid.
 //!
 //! A command changes the state in place. The limits depend only on the command and the replicated state, so every member finds
 //! the same excess, and takes back the same changes.
@@ -8,26 +8,7 @@ use std::io;
 use bytes::Bytes;
 
 use super::super::replica::Replica;
-use crate::machine::Memo;
-
-/// Error of a command that exceeds a limit. Its text becomes the detail of the outcome, and so is part of the state hash.
-#[derive(Debug, thiserror::Error)]
-#[error("{what} of {size} bytes exceeds the limit of {size_max}")]
-pub(in super::super) struct LimitExceeded {
-    what: &'static str,
-    size: usize,
-    size_max: usize,
-}
-
-impl LimitExceeded {
-    /// Fails with this error if `size` is above `size_max`.
-    pub(in super::super) fn check(what: &'static str, size: usize, size_max: usize) -> io::Result<()> {
-        if size > size_max {
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, Self { what, size, size_max }));
-        }
-        Ok(())
-    }
-}
+use crate::machine::{Memo, Rollback};
 
 /// State before a command, as far as the tree and the index do not record it.
 #[derive(Default)]
@@ -55,12 +36,12 @@ impl Undo {
         }
     }
 
-    /// Takes back the changes of a command that has failed with `error`, if it has exceeded a limit. Returns any other error.
-    pub(super) fn roll_back(self, replica: &mut Replica, error: io::Error) -> io::Result<LimitExceeded> {
+    /// Takes back the changes of a command that has failed with `error`, if that is a [`Rollback`]. Returns any other error.
+    pub(super) fn roll_back(self, replica: &mut Replica, error: io::Error) -> io::Result<Rollback> {
         if self.is_impossible {
             return Err(error);
         }
-        let exceeded = error.downcast::<LimitExceeded>()?;
+        let rollback = error.downcast::<Rollback>()?;
 
         replica.tree.undo_changes();
         replica.versions.undo_changes_after(self.revision);
@@ -70,6 +51,6 @@ impl Undo {
         replica.machine_hash = self.machine_hash;
         replica.row_changes.truncate(self.row_change_count);
         replica.memo = Memo::default();
-        Ok(exceeded)
+        Ok(rollback)
     }
 }
