@@ -20,15 +20,19 @@
 //! network must check their size first, as [`crate::gossip`] does.
 
 mod clock;
+mod counter;
 mod lww;
+mod or_set;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::clock::{FarAhead, HybridClock, Stamp};
+pub use self::counter::Counter;
 pub(crate) use self::lww::bucket;
 pub use self::lww::{Lww, LwwMap};
+pub use self::or_set::OrSet;
 
 /// Value whose copies can be merged.
 ///
@@ -38,6 +42,12 @@ pub trait Crdt {
     /// Merges another copy into this one. Returns whether this one changed.
     fn merge(&mut self, other: Self) -> bool;
 }
+
+/// Writer of a [`Counter`] or an [`OrSet`]. It must always change the same copy, so a process that has lost its copy needs a
+/// new one. [`Shared::update`](crate::gossip::Shared::update) takes care of that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Actor(pub u64);
 
 /// Set that only grows.
 ///

@@ -22,6 +22,9 @@
 //! # }
 //! ```
 //!
+//! **Your own values.** [`Gossip::share`] lets the rounds carry any [`Crdt`], such as a [`Counter`](crate::crdt::Counter) or an
+//! [`OrSet`](crate::crdt::OrSet). Its copies converge after a partition and after a restart.
+//!
 //! **Leaving and silence.** [`Gossip::leave`] writes a tombstone, which replaces all older copies of the
 //! entry. Every node renews its own entry at intervals. An entry that was not renewed for [`Config::silent`]
 //! is removed by all nodes. Entries are therefore sent with their age, measured by the monotonic clocks of
@@ -40,6 +43,7 @@ mod contract;
 // For `rpc-core-fuzzing`, not for programs.
 #[doc(hidden)]
 pub mod set;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,8 +54,10 @@ use std::time::Duration;
 use parking_lot::{Mutex, MutexGuard};
 use rpc_core_calls::peer::Peer;
 use rpc_core_calls::rpc::registry::NameCollision;
-use rpc_core_calls::rpc::{CallError, Ctx, Never};
+use rpc_core_calls::rpc::{CallError, Ctx, Never, Remote};
 use rpc_core_runtime::Runtime;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 pub use self::contract::{
@@ -59,9 +65,12 @@ pub use self::contract::{
     Peers, PeersClient, Reason, RefusedEntry, SERVICE_NAME_SIZE_MAX, SERVICES_MAX, State, TOMBSTONES_MAX,
 };
 pub use self::set::AHEAD_MAX;
+pub use self::shared::{MERGED_SIZE_MAX, ShareError, Shared, VALUE_SIZE_MAX};
 
 use self::contract::{PATH, peers_services};
 use self::set::{EndpointSet, Moment};
+use self::shared::{Values, crdts_services};
+use crate::crdt::{Actor, Crdt};
 use crate::gather;
 
 /// Intervals and timeouts of gossip.
@@ -120,14 +129,15 @@ pub struct Gossip {
 struct Inner {
     runtime: Runtime,
     config: Config,
-    state: Mutex<Shared>,
+    state: Mutex<NodeState>,
     /// Signals a change to send, or the end.
-    nudge: Notify,
+    nudge: Arc<Notify>,
     /// Signals a new `version`.
     changed: Notify,
+    values: Arc<Values>,
 }
 
-struct Shared {
+struct NodeState {
     set: EndpointSet,
     /// Advertisement of this node; `None` before the start and after it left.
     own: Option<Advertisement>,
@@ -145,7 +155,7 @@ impl Gossip {
     pub fn new(runtime: Runtime, node: NodeId, config: Config) -> Self {
         let refresh = config.refresh.min(config.silent / 4);
         let config = Config { refresh, ..config };
-        let state = Shared {
+        let state = NodeState {
             set: EndpointSet::new(node, config.silent, config.tombstones_kept),
             own: None,
             peer: None,
@@ -153,8 +163,11 @@ impl Gossip {
             version: 0,
             counters: Counters::default(),
         };
-        let (state, nudge, changed) = (Mutex::new(state), Notify::new(), Notify::new());
-        Self { inner: Arc::new(Inner { runtime, config, state, nudge, changed }) }
+        let nudge = Arc::new(Notify::new());
+        let values = Arc::new(Values::new(Arc::clone(&nudge)));
+        let inner =
+            Inner { runtime, config, state: Mutex::new(state), nudge, changed: Notify::new(), values };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Serves [`Peers`] at `peer` and starts the rounds, which run until the peer is closed or
@@ -172,7 +185,9 @@ impl Gossip {
         seeds: impl IntoIterator<Item = SocketAddr>,
     ) -> Result<(), StartError> {
         own.check().map_err(StartError::Own)?;
-        peer.services().merge(peers_services(Arc::new(self.clone()))).map_err(StartError::Names)?;
+        let services =
+            peers_services(Arc::new(self.clone())).merge(crdts_services(Arc::clone(&self.inner.values)));
+        peer.services().merge(services).map_err(StartError::Names)?;
         self.advertise(own).map_err(StartError::Own)?;
         {
             let mut shared = self.inner.lock();
@@ -188,8 +203,21 @@ impl Gossip {
             }
             rounds.lock().peer = None;
             peer.services().unmount(PATH);
+            peer.services().unmount(shared::PATH);
         });
         Ok(())
+    }
+
+    /// Shares a value with all nodes that share one of the same name and type. `value` is this node's copy at first:
+    /// an empty one, or what it has saved. Updates may let it grow to [`VALUE_SIZE_MAX`] bytes.
+    ///
+    /// # Errors
+    /// Fails if this node already uses the name, or if `value` is too large or cannot be encoded.
+    pub fn share<T>(&self, name: impl Into<String>, value: T) -> Result<Shared<T>, ShareError>
+    where
+        T: Crdt + Clone + Serialize + DeserializeOwned + Send + 'static,
+    {
+        self.inner.values.share(name.into(), value, Actor(self.inner.runtime.random_u64()))
     }
 
     /// Changes the advertisement of this node, and sends it to other nodes soon.
@@ -306,7 +334,7 @@ impl Peers for Gossip {
 }
 
 impl Inner {
-    fn lock(&self) -> MutexGuard<'_, Shared> {
+    fn lock(&self) -> MutexGuard<'_, NodeState> {
         self.state.lock()
     }
 
@@ -328,7 +356,10 @@ impl Inner {
                 self.runtime.sleep(self.random(Duration::ZERO, interval / 8)).await;
             }
             if let Some((peer, address)) = self.prepare() {
-                self.round(PeersClient::new(peer.remote(address))).await;
+                if let Err(error) = self.round(peer.remote(address)).await {
+                    tracing::debug!(%error, "a round of gossip has failed");
+                    self.lock().counters.rounds_failed += 1;
+                }
             }
         }
     }
@@ -351,7 +382,7 @@ impl Inner {
 
     /// Returns the address for the next round: a random known node. Sometimes, and if no node is known, it is
     /// a seed address.
-    fn target(&self, shared: &Shared) -> Option<SocketAddr> {
+    fn target(&self, shared: &NodeState) -> Option<SocketAddr> {
         const SEED_CHANCE: u64 = 8;
         let mine = shared.own.as_ref().map_or(&[][..], |own| &own.addresses);
         let seeds: Vec<_> = shared.seeds.iter().filter(|seed| !mine.contains(seed)).collect();
@@ -361,7 +392,7 @@ impl Inner {
     }
 
     /// Returns the addresses of random known nodes, one per node.
-    fn others(&self, shared: &Shared, count_max: usize) -> Vec<SocketAddr> {
+    fn others(&self, shared: &NodeState, count_max: usize) -> Vec<SocketAddr> {
         let reachable = |(node, says): (NodeId, &Advertisement)| {
             let other = node != shared.set.own();
             self.pick(&says.addresses).copied().filter(|_| other)
@@ -373,21 +404,17 @@ impl Inner {
         addresses
     }
 
-    async fn round(&self, peers: PeersClient) {
+    async fn round(&self, remote: Remote) -> Result<(), CallError<Never>> {
         // Sets with many differences need several exchanges. The limit prevents a peer from keeping a node in
         // a round forever.
         const EXCHANGES_MAX: usize = 2 * (NODES_MAX + TOMBSTONES_MAX) / ENTRIES_MAX;
+        let peers = PeersClient::new(remote.clone());
         for _ in 0..EXCHANGES_MAX {
-            match self.exchange(&peers).await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(error) => {
-                    tracing::debug!(%error, "no exchange of endpoints");
-                    self.lock().counters.rounds_failed += 1;
-                    return;
-                }
+            if !self.exchange(&peers).await? {
+                break;
             }
         }
+        self.values.exchange_with(remote, self.config.timeout).await
     }
 
     /// Runs one exchange. Returns true if there are more entries to exchange.
@@ -425,7 +452,7 @@ impl Inner {
         taken.refused
     }
 
-    fn write_own(&self, shared: &mut Shared) {
+    fn write_own(&self, shared: &mut NodeState) {
         let own = shared.own.clone();
         if shared.set.write_own(self.moment(), own) {
             self.announce(shared);
@@ -433,7 +460,7 @@ impl Inner {
     }
 
     /// Reports a change of the known nodes.
-    fn announce(&self, shared: &mut Shared) {
+    fn announce(&self, shared: &mut NodeState) {
         shared.version += 1;
         self.changed.notify_waiters();
         self.nudge.notify_one();

@@ -143,3 +143,73 @@ fn copies_travel_as_cbor() {
     let stamp = Stamp { wall_ms: 1, counter: 2, writer: 3 };
     assert_eq!(codec::encode(&stamp).unwrap()[..], [0x83, 1, 2, 3]);
 }
+
+/// Returns copies with a common past, each of which has its own actor. `change` makes a random change.
+fn copies<T: Crdt + Clone + Default>(
+    random: &mut SeededRandom,
+    change: impl Fn(&mut T, Actor, &mut SeededRandom),
+) -> [T; 3] {
+    let mut copies: [T; 3] = Default::default();
+    for _ in 0..random.below(24) {
+        let own = random.below(3);
+        if random.chance(300_000) {
+            let other = copies[random.below(3) as usize].clone();
+            copies[own as usize].merge(other);
+        } else {
+            change(&mut copies[own as usize], Actor(own), random);
+        }
+    }
+    copies
+}
+
+/// As [`obeys_the_laws`], for types whose copies must agree on what an actor has done.
+fn related_copies_obey_the_laws<T: Crdt + Clone + Default + PartialEq + Debug>(
+    change: impl Fn(&mut T, Actor, &mut SeededRandom),
+) {
+    let waiting = std::cell::RefCell::new(Vec::new());
+    obeys_the_laws(|random| {
+        let mut waiting = waiting.borrow_mut();
+        if waiting.is_empty() {
+            waiting.extend(copies(random, &change));
+        }
+        waiting.pop().unwrap()
+    });
+}
+
+#[test]
+fn a_counter_obeys_the_laws() {
+    related_copies_obey_the_laws(|counter: &mut Counter, actor, random| {
+        counter.add(actor, random.below(7) as i64 - 3)
+    });
+}
+
+#[test]
+fn a_counter_goes_beyond_64_bits() {
+    let mut counter = Counter::default();
+    (0..3).for_each(|_| counter.add(Actor(1), i64::MIN));
+    let counter: Counter = codec::decode(&codec::encode(&counter).unwrap()).unwrap();
+    assert_eq!(counter.value(), 3 * i128::from(i64::MIN));
+}
+
+#[test]
+fn a_set_with_removal_obeys_the_laws() {
+    related_copies_obey_the_laws(|set: &mut OrSet<u64>, actor, random| {
+        if random.chance(600_000) {
+            set.insert(actor, random.below(3));
+        } else {
+            set.remove(&random.below(3));
+        }
+    });
+}
+
+#[test]
+fn a_removal_undoes_only_the_insertions_that_it_has_seen() {
+    let mut here = OrSet::default();
+    here.insert(Actor(1), "seen");
+    here.insert(Actor(1), "again");
+    let mut there = here.clone();
+    assert!(there.remove(&"seen") && there.remove(&"again"));
+    here.insert(Actor(1), "again");
+    there.merge(here);
+    assert!(there.iter().eq(&["again"]));
+}
