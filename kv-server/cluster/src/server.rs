@@ -3,12 +3,14 @@
 //! sockets or tasks directly.
 
 mod config;
+mod embedding;
 mod local;
 pub mod method_class;
 mod opening;
 mod start;
 #[cfg(test)]
 mod tests;
+mod user_methods;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -32,6 +34,7 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 
 pub use self::config::{BackupOptions, ServerConfig};
 pub use self::local::{LocalServer, Process, Snapshot};
+use self::user_methods::UserMethods;
 use crate::backup::Backups;
 use crate::methods::Features;
 
@@ -43,6 +46,7 @@ pub struct Server {
     peer: Peer,
     service: Arc<Service>,
     features: Arc<Features>,
+    user_methods: UserMethods,
 }
 
 impl Server {
@@ -176,7 +180,7 @@ impl Server {
     /// # Errors
     /// Fails with the reason if the node had already failed.
     pub fn shutdown(&self, grace: Duration) -> BoxFuture<Result<(), String>> {
-        let Self { runtime, node, peer, service, features } = self.clone();
+        let Self { runtime, node, peer, service, features, .. } = self.clone();
         Box::pin(async move {
             let deadline = runtime.now() + grace;
             service.drain();

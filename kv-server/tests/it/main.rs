@@ -14,6 +14,7 @@ mod compaction;
 mod copies;
 mod dev;
 mod dev_fixture;
+mod embedding;
 #[cfg(feature = "http")]
 mod flows;
 mod follow;

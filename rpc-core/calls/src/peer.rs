@@ -68,6 +68,8 @@ pub const HANDLERS_MAX: usize = 65_536;
 /// Maximum time for which latency mode polls the socket before the driver sleeps.
 const SPIN_MAX: Duration = Duration::from_secs(1);
 
+type IsOpen = Box<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// Socket with its services and connections. Cheap to clone; it runs until it is closed.
 #[derive(Clone)]
 pub struct Peer {
@@ -82,7 +84,7 @@ struct Inner {
     /// Returns true if a method, by its full name, is also served on connections above the limit.
     is_vital: fn(&str) -> bool,
     /// Returns true if peers with a node key may call a method, by its full name.
-    is_open: fn(&str) -> bool,
+    is_open: IsOpen,
     policy: Arc<Policy>,
     /// Root path of the services on this peer and on remote ones.
     root: Path,
@@ -114,7 +116,7 @@ impl Peer {
             reflection: true,
             on_connect: None,
             is_vital: |_| false,
-            is_open: |_| true,
+            is_open: Box::new(|_| true),
             policy: Policy::default(),
             interceptors: Vec::new(),
             spin: Duration::ZERO,
@@ -301,7 +303,7 @@ pub struct Builder {
     reflection: bool,
     on_connect: Option<OnConnect>,
     is_vital: fn(&str) -> bool,
-    is_open: fn(&str) -> bool,
+    is_open: IsOpen,
     policy: Policy,
     interceptors: Vec<Arc<dyn Interceptor>>,
     security: Option<Security>,
@@ -362,8 +364,8 @@ impl Builder {
     ///
     /// [`Code::Forbidden`]: crate::rpc::Code::Forbidden
     #[must_use]
-    pub fn open_to_node_keys(mut self, is_open: fn(&str) -> bool) -> Self {
-        self.is_open = is_open;
+    pub fn open_to_node_keys(mut self, is_open: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+        self.is_open = Box::new(is_open);
         self
     }
 

@@ -17,6 +17,7 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 
 use super::config::{BackupOptions, ServerConfig};
 use super::opening::{Opening, explain_shortage};
+use super::user_methods::UserMethods;
 use super::{Server, method_class};
 use crate::backup::Backups;
 use crate::methods::Features;
@@ -75,9 +76,10 @@ async fn start(
     let features = Arc::new(Features::new(Arc::clone(&service), sizing));
 
     let files = Arc::clone(&disk.files);
+    let user_methods = UserMethods::default();
     let start_peer = |of_raft: Services, socket: Box<dyn DatagramSocket>| {
         let methods = of_raft.merge(services(&service)).merge(features.services());
-        serve(&config, &service, methods, socket, faults.clone())
+        serve(&config, &service, methods, user_methods.clone(), socket, faults.clone())
     };
     let opening = Opening { runtime: &runtime, disk, config: &config, resolver: &resolver };
     let (boot, socket) = opening.open(socket, &start_peer).await.map_err(explain_shortage)?;
@@ -116,7 +118,7 @@ async fn start(
     }
 
     service.start(Running { node: node.clone(), peer: peer.clone(), hook: replicator });
-    Ok(Server { runtime, node, peer, service, features })
+    Ok(Server { runtime, node, peer, service, features, user_methods })
 }
 
 /// Serves `methods` on the socket.
@@ -124,6 +126,7 @@ fn serve(
     config: &ServerConfig,
     service: &Arc<Service>,
     methods: Services,
+    user_methods: UserMethods,
     socket: Box<dyn DatagramSocket>,
     faults: Option<LinkFaults>,
 ) -> Result<Peer, StartError> {
@@ -142,7 +145,7 @@ fn serve(
         })
         .services(methods)
         .security(security)
-        .open_to_node_keys(|method| method.starts_with("kv."))
+        .open_to_node_keys(move |method| user_methods.contains(method))
         .vital(method_class::is_vital)
         .config(config.transport.clone());
 

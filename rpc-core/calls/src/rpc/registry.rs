@@ -158,6 +158,21 @@ impl Services {
         self
     }
 
+    /// Lets `check` refuse each call of the current methods, before its body is decoded.
+    #[must_use]
+    pub fn guarded(mut self, check: impl Fn(&Ctx) -> Result<(), RpcError> + Send + Sync + 'static) -> Self {
+        let check = Arc::new(check);
+        for method in self.methods.values_mut() {
+            let check = Arc::clone(&check);
+            let handler = Arc::clone(&method.handler);
+            method.handler = Arc::new(move |ctx, body| match check(&ctx) {
+                Ok(()) => handler(ctx, body),
+                Err(refusal) => Box::pin(async move { Err(refusal.into()) }),
+            });
+        }
+        self
+    }
+
     /// Adds all methods of `services` below `name`: `add` becomes `name.add`.
     #[must_use]
     pub fn nest(mut self, name: &str, services: Self) -> Self {

@@ -229,9 +229,13 @@ impl Running {
 
     /// Returns whether a user has this public key. A node without the cluster's data asks later.
     pub fn knows_key(&self, key: &PublicKey) -> bool {
+        !self.node.has_data() || self.has_user_with(key)
+    }
+
+    /// Returns whether a user has this key, in the state that this node has applied.
+    pub fn has_user_with(&self, key: &PublicKey) -> bool {
         // Damage of the row stops the node when it is read for a request.
-        !self.node.has_data()
-            || self.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
+        self.node.look(|rows, _| matches!(auth::user_with_key(rows, &key.0), Ok(Some(_))))
     }
 }
 
