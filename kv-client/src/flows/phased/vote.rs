@@ -14,7 +14,7 @@ use super::ballot::{Aborted, Ballot, BallotsClient, Decision, Vote};
 use super::commit_error::{CommitError, PartyError};
 use crate::flows::once::Once;
 use crate::flows::outcome::StepError;
-use crate::flows::state::record::{encode, shortened};
+use crate::flows::state::record::{encode_within, shortened};
 use crate::flows::state::store::{RETRY_PAUSE, Trouble};
 use crate::flows::steps::flow::{Flow, Step};
 
@@ -31,9 +31,13 @@ pub struct Party {
 
 impl Party {
     /// Creates a party from the name with which the service was started, and the request for its
-    /// [`Resource`](crate::flows::Resource), which gets it encoded by [`rpc_core::rpc::codec`].
+    /// [`Resource`](crate::flows::Resource), which gets it encoded by [`rpc_core::rpc::codec`], in at most 8 MiB.
     pub fn new(name: impl Into<String>, service: &BallotsClient, request: &impl Serialize) -> Self {
-        Self { name: name.into(), service: service.clone(), request: encode(request) }
+        Self {
+            name: name.into(),
+            service: service.clone(),
+            request: encode_within(request, REQUEST_SIZE_MAX),
+        }
     }
 
     /// Asks for a vote until `end`. After another party has refused, no call is repeated.
@@ -199,3 +203,5 @@ fn requests(parties: &[Party]) -> Result<Vec<Bytes>, String> {
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of services that make one change.
 const PARTIES_MAX: usize = 100;
+/// Maximum size in bytes of the request for one party. It is not kept in the store, and only has to fit into a message.
+const REQUEST_SIZE_MAX: usize = 8 << 20;

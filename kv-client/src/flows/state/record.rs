@@ -330,7 +330,7 @@ pub(crate) fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Encodes an input, or another request of the user.
+/// Encodes an input.
 ///
 /// # Errors
 /// Fails if it cannot be encoded, or is too large.
@@ -351,7 +351,8 @@ pub(crate) fn encode_result<T: Serialize, E: Serialize>(
     }
 }
 
-fn encode_within<T: Serialize + ?Sized>(value: &T, size_max: usize) -> Result<Bytes, String> {
+/// Encodes a value, unless that takes more than `size_max` bytes.
+pub(crate) fn encode_within<T: Serialize + ?Sized>(value: &T, size_max: usize) -> Result<Bytes, String> {
     let bytes = codec::encode(value).map_err(|error| error.to_string())?;
     if bytes.len() > size_max {
         return Err(format!("{} bytes are more than the limit of {size_max}", bytes.len()));
