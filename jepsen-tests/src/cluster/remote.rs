@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use kv_client::api::{FaultsRequest, KvNodeClient, MemberFault, MemberFaultsRequest, Status};
-use kv_client::shell::ALLOW_FAULTS;
+use kv_client::shell::{ALLOW_FAULTS, no_store};
 use kv_client::{Client, Endpoint, SystemNames};
 use parking_lot::Mutex;
 use rpc_core::driver::fault::{Direction, FaultHits, LinkPolicy};
 use rpc_core::driver::udp::UdpSocket;
 use rpc_core::peer::Peer;
+use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 
@@ -148,8 +149,8 @@ enum Obstacle {
 /// Returns the members in the order of their ids. Those that are no endpoint are asked at their own addresses.
 async fn survey(client: &Client, runtime: &Runtime) -> Result<Vec<Node>, Obstacle> {
     let names: Vec<&str> = client.endpoints().iter().map(Endpoint::as_str).collect();
-    let answers: Vec<_> =
-        join_all(names.iter().map(|name| ask(client, runtime, name))).await.into_iter().flatten().collect();
+    let answers = try_join_all(names.iter().map(|name| ask(client, runtime, name))).await?;
+    let answers: Vec<(SocketAddr, Status)> = answers.into_iter().flatten().collect();
     let Some((_, newest)) = answers.iter().max_by_key(|(_, status)| (status.ready, status.term)) else {
         let why = format!(
             "no node answered (tried {}). Are they running? If they use a key, pass --key-file",
@@ -166,7 +167,7 @@ async fn survey(client: &Client, runtime: &Runtime) -> Result<Vec<Node>, Obstacl
         let is_member = |(_, status): &(SocketAddr, Status)| status.incarnation == member.incarnation;
         let answer = match answers.iter().find(|answer| is_member(answer)) {
             Some(answer) => Some(answer.clone()),
-            None => ask(client, runtime, &member.address).await.filter(is_member),
+            None => ask(client, runtime, &member.address).await?.filter(is_member),
         };
         let Some((address, status)) = answer else {
             let why = format!(
@@ -201,14 +202,24 @@ fn check_ready(status: &Status) -> Result<(), Obstacle> {
 }
 
 /// Returns the address and the status of the node at `name`, if it answers.
-async fn ask(client: &Client, runtime: &Runtime, name: &str) -> Option<(SocketAddr, Status)> {
-    let addresses = runtime.timeout(CALL_TIMEOUT, client.addresses(name)).await.ok()?.ok()?;
+async fn ask(
+    client: &Client,
+    runtime: &Runtime,
+    name: &str,
+) -> Result<Option<(SocketAddr, Status)>, Obstacle> {
+    let Ok(Ok(addresses)) = runtime.timeout(CALL_TIMEOUT, client.addresses(name)).await else {
+        return Ok(None);
+    };
     for address in addresses {
-        if let Ok(status) = client.node(address).status().timeout(CALL_TIMEOUT).await {
-            return Some((address, status));
+        match client.node(address).status().timeout(CALL_TIMEOUT).await {
+            Ok(status) => return Ok(Some((address, status))),
+            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => {
+                return Err(Obstacle::Lasting(no_store(name)));
+            }
+            Err(_) => {}
         }
     }
-    None
+    Ok(None)
 }
 
 fn peer(runtime: &Runtime, security: &Security) -> Result<Peer, ClusterError> {

@@ -6,6 +6,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::process::Stdio;
 
 use kv_client::api::KvError;
+use rpc_core::rpc::Services;
+use rpc_core::security::Security;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
@@ -687,4 +689,13 @@ async fn completions_and_man_pages_need_neither_key_nor_network() {
     std::fs::write(&file, script).unwrap();
     let completed = Command::new("bash").arg(&file).output().await.unwrap().stdout;
     assert_eq!(completed, b"--values\n");
+}
+
+#[tokio::test]
+async fn a_peer_without_a_store_is_not_called_silent() {
+    let stranger = Real::start_serving(Security::insecure(), |_| Services::new());
+    for command in [&["status"][..], &["top"], &["fault", "isolate", "1"]] {
+        stranger.run(command).await.says(5, "answers, but serves no store");
+    }
+    stranger.run(&["get", "key"]).await.says(7, "not a node of the store");
 }

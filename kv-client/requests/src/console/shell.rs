@@ -23,6 +23,13 @@ pub fn command_line(program: &str, endpoints: &str, key_file: Option<&Path>) -> 
     line
 }
 
+/// Returns the message for an endpoint at which a program answers, but not as a node.
+pub fn no_store(endpoint: &str) -> String {
+    format!(
+        "{endpoint} answers, but serves no store: it is another program, or a node of an unsupported version"
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

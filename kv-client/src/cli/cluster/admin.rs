@@ -114,7 +114,7 @@ impl Sessions {
         };
         // Connections belong to the first endpoint, but any node with a quorum can end sessions.
         let with_quorum = if self.ends().is_some() { context.client.find_quorum().await } else { None };
-        let node = context.sessions_of(with_quorum.unwrap_or(address));
+        let node = context.client.service::<KvClusterClient>(with_quorum.unwrap_or(address));
         let ended = match self.ends() {
             Some(which) => end(context, &node, which, deadline).await.map_err(failed)?,
             None => SessionsEnded { ended: 0, left: 0 },

@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{fmt, io};
 
-use kv_client::api::{Denial, KvClusterClient, KvError, Performed, Transaction, WriteOp};
+use kv_client::api::{Denial, KvError, Performed, Transaction, WriteOp};
 use kv_client::json::{ErrorObject, trace_id_text};
+use kv_client::shell::no_store;
 use kv_client::{
     CALLS_MAX, Client, CommitOutcome, Endpoint, KeySource, Outcome, Reason, Refusal, SystemNames,
     TIMEOUT_DEFAULT, Token, Write, settings_file, shell,
@@ -51,6 +52,8 @@ pub(crate) struct Context {
     /// Message for the case that a signal ends the command.
     unfinished: Mutex<Option<String>>,
     overwrites: Overwrites,
+    /// First endpoint at which a program answers that serves no store.
+    stranger: OnceLock<String>,
 }
 
 /// Client of one command, and the trace of its requests if they have one.
@@ -87,6 +90,7 @@ impl Context {
             kept: OnceLock::new(),
             unfinished: Mutex::default(),
             overwrites: Overwrites::default(),
+            stranger: OnceLock::new(),
         })
     }
 
@@ -255,6 +259,9 @@ impl Context {
 
     /// Returns the message for the case that no node has ever answered.
     pub(crate) fn silence(&self) -> String {
+        if let Some(endpoint) = self.stranger.get() {
+            return no_store(endpoint);
+        }
         let endpoints = self.endpoints();
         let errors = self.path_errors();
         let has_names = self.client.endpoints().iter().any(|endpoint| endpoint.literal().is_none());
@@ -279,14 +286,14 @@ impl Context {
         )
     }
 
+    /// Records that the program at an endpoint lacks the methods of a node.
+    pub(crate) fn note_stranger(&self, endpoint: &str) {
+        self.stranger.get_or_init(|| endpoint.to_owned());
+    }
+
     /// Returns what the network has said about the nodes that do not answer.
     pub(crate) fn path_errors(&self) -> PathErrors {
         PathErrors::of(&self.peer)
-    }
-
-    /// Returns the service for sessions of the node at `address`.
-    pub(crate) fn sessions_of(&self, address: SocketAddr) -> KvClusterClient {
-        KvClusterClient::new(self.peer.remote(address))
     }
 
     /// Returns whether any node has answered.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use kv_client::Client;
 use kv_client::api::{KvNodeClient, Status};
-use rpc_core::rpc::{Call, Never};
+use rpc_core::rpc::{Call, CallError, Code, Never};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
 
@@ -107,18 +107,26 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
             context.runtime.spawn("ask", async move {
                 let begun = runtime.now();
                 let deadline = begun + timeout;
+                let mut is_stranger = false;
                 let answer = match address(&client, &runtime, &name, deadline).await.map(|it| client.node(it))
                 {
-                    Ok(node) => call(&node).deadline(deadline).await.map_err(|_| NO_ANSWER.to_owned()),
+                    Ok(node) => call(&node).deadline(deadline).await.map_err(|error| {
+                        is_stranger =
+                            matches!(error, CallError::Rpc(error) if error.code == Code::MethodNotFound);
+                        NO_ANSWER.to_owned()
+                    }),
                     Err(why) => Err(format!("{why:#}")),
                 };
                 let at = begun + (runtime.now() - begun) / 2;
-                NodeAnswer { name, answer, at }
+                (NodeAnswer { name, answer, at }, is_stranger)
             })
         })
         .collect();
     for task in tasks {
-        if let Ok(node) = task.await {
+        if let Ok((node, is_stranger)) = task.await {
+            if is_stranger {
+                context.note_stranger(&node.name);
+            }
             asked.push(node);
         }
     }
