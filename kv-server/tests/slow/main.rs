@@ -7,6 +7,7 @@ mod as_etcd;
 mod backups;
 mod bulk;
 mod dev;
+mod file_store;
 mod follow;
 #[cfg(feature = "http")]
 mod full_disks;
