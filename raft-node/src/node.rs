@@ -591,6 +591,11 @@ impl<S: StateMachine> Node<S> {
         self.lifecycle.engine.level()
     }
 
+    /// Returns the [mark](VersionsRead::mark) of the applied state, without locking that state.
+    pub fn mark(&self) -> u8 {
+        self.lifecycle.engine.mark()
+    }
+
     /// Sets the limits of the cluster's history while this node is the leader. Only the
     /// first call has an effect. All members should have the same limits: those of the leader apply.
     pub fn limit_history(&self, limits: HistoryLimits) {

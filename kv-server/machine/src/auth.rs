@@ -197,7 +197,12 @@ pub struct Role {
 
 /// Returns whether requests need a user.
 pub fn is_on(rows: &(impl VersionsRead + ?Sized)) -> bool {
-    rows.mark() & AUTH_ON != 0
+    is_on_by(rows.mark())
+}
+
+/// As [`is_on`], from the mark of the rows.
+pub fn is_on_by(mark: u8) -> bool {
+    mark & AUTH_ON != 0
 }
 
 /// Returns the row about all users.

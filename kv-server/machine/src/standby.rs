@@ -201,11 +201,12 @@ impl Relations {
 
 /// Returns the reason why the cluster takes no writes of clients and ends no leases, if there is one.
 pub fn role(rows: &dyn VersionsRead) -> Option<Standby> {
-    if rows.mark() & FOLLOWS != 0 {
-        Some(Standby::Follows)
-    } else {
-        (rows.mark() & FENCED != 0).then_some(Standby::Fenced)
-    }
+    role_by(rows.mark())
+}
+
+/// As [`role`], from the mark of the rows.
+pub fn role_by(mark: u8) -> Option<Standby> {
+    if mark & FOLLOWS != 0 { Some(Standby::Follows) } else { (mark & FENCED != 0).then_some(Standby::Fenced) }
 }
 
 /// Returns whether the keys may be read. They may not before a standby's first copy, and while it installs one.

@@ -512,6 +512,11 @@ impl<S: StateMachine> Engine<S> {
         self.core.summary().level
     }
 
+    /// Returns the [mark](VersionsRead::mark) of the applied state.
+    pub(crate) fn mark(&self) -> u8 {
+        self.core.summary().mark
+    }
+
     /// Returns the limits of the history.
     pub(crate) fn history_limits(&self) -> HistoryLimits {
         apply::history_limits(&self.core.replica().head, &*self.machine)

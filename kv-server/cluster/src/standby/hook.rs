@@ -19,7 +19,9 @@ use crate::plant;
 
 impl ClusterHook for Replicator {
     fn admit(&self, operation: &Operation<'_>) -> Result<(), Error> {
-        self.node.look(|rows, _| check_role(rows, operation))?;
+        if standby::role_by(self.node.mark()).is_some() {
+            self.node.look(|rows, _| check_role(rows, operation))?;
+        }
 
         // Clients wait while the members of a takeover copy the data. Renewals pass, so that holders keep their leases.
         let is_held =

@@ -219,7 +219,7 @@ impl super::AdmissionState {
 impl Running {
     /// Returns whether requests need a user, as far as this node knows.
     pub fn requires_users(&self) -> bool {
-        self.node.look(|rows, _| auth::is_on(rows))
+        auth::is_on_by(self.node.mark())
     }
 
     /// Returns whether the rights of a client are checked, as far as this node knows.

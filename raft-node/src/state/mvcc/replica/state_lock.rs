@@ -14,12 +14,13 @@ pub(crate) struct StateLock {
     summary: Mutex<Summary>,
 }
 
-/// Values that consensus needs for each message, so it must not wait for a round to get them. They are never older than
+/// Values that each message or request needs, so it must not wait for a round to get them. They are never older than
 /// a state that a reader has seen.
 #[derive(Clone, Copy)]
 pub(crate) struct Summary {
     pub(crate) applied: Applied,
     pub(crate) level: u8,
+    pub(crate) mark: u8,
     pub(crate) cluster: Option<u128>,
     pub(crate) only_member: Option<u64>,
     pub(crate) lost_version_count: usize,
@@ -31,6 +32,7 @@ impl Summary {
         Self {
             applied: replica.applied,
             level: replica.head.level(),
+            mark: replica.head.timeline.map_or(0, |timeline| timeline.mark),
             cluster: replica.head.cluster,
             only_member: members.next().filter(|_| members.next().is_none()).map(|(id, _)| *id),
             lost_version_count: replica.lost.len(),
