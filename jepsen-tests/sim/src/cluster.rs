@@ -31,6 +31,7 @@ pub struct Cluster<N> {
     pub duration: Duration,
     /// Mean time between two operations in [`Cluster::run`]. Default: 100 ms.
     pub interval: Duration,
+    pub(crate) seed: u64,
     pub(crate) world: World,
     pub(crate) random: SeededRandom,
     pub(crate) history: Arc<Mutex<History>>,
@@ -82,6 +83,7 @@ impl<N: Clone + Send + 'static> Cluster<N> {
             history: Arc::default(),
             operation_count: 0,
             start: Box::new(start),
+            seed,
             world,
         };
         cluster.heal();

@@ -70,6 +70,13 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         let history = self.history.lock().clone();
         check(&history);
         let results: Vec<T> = std::mem::take(&mut *load.results.lock());
+        eprintln!(
+            "seed {}: {} operations with {} recorded requests, under {} faults",
+            self.seed,
+            load.begun,
+            history.operations.len(),
+            faults.len()
+        );
         Report { interrupted: load.begun - results.len(), results, faults, history }
     }
 

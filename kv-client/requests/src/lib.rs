@@ -2,9 +2,9 @@
 //!
 //! Modules, each of which uses only earlier ones:
 //! - `plant`: planted bugs
-//! - `token`, `outcome`: the id of a write, and its outcomes
+//! - `outcome`: the outcomes of a write
 //! - `console`: text output that the commands `kv-client` and `kv-server` share
-//! - `request`: sessions, the choice of a node, and retries
+//! - `request`: the choice of a node, and retries
 //! - `client`, `connect`: the public interface, and its creation from addresses and a key file
 //! - `recipes`: leases, locks and elections
 //!

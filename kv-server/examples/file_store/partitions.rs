@@ -26,6 +26,8 @@ pub(crate) fn check(mut cluster: Cluster<FileStore>) {
         peer.tag(tag.clone()).await.ok().map(|()| tag)
     });
 
+    cluster.nodes().into_keys().for_each(|id| cluster.cut_power(id));
+    cluster.heal();
     // A peer that has missed a decision asks for it after half a minute.
     let give_up = cluster.world().now() + Duration::from_secs(45);
     for name in ["file-0", "file-1", "file-2"] {

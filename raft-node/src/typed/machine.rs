@@ -15,7 +15,7 @@ use crate::machine::{ApplyContext, Rows, StateMachine};
 /// The three types are stored as CBOR, so each later version of the program must be able to read them. A node that
 /// cannot read a command or a value stops. Upgrade all nodes before you write a new kind of either.
 pub trait Machine: Send + Sync + 'static {
-    /// Request to change the state. It has at most 2 MiB when it is encoded.
+    /// Request to change the state. Its encoding has at most 2,162,557 bytes, a little over 2 MiB.
     type Command: Serialize + DeserializeOwned;
     /// Answer to a command. **It has at most 256 bytes when it is encoded**, because the cluster keeps it for repeated
     /// requests. Otherwise the command is rolled back. Put larger results into the table.

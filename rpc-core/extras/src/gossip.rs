@@ -355,11 +355,11 @@ impl Inner {
                 // Changes are sent soon, after a short pause that collects several of them.
                 self.runtime.sleep(self.random(Duration::ZERO, interval / 8)).await;
             }
-            if let Some((peer, address)) = self.prepare() {
-                if let Err(error) = self.round(peer.remote(address)).await {
-                    tracing::debug!(%error, "a round of gossip has failed");
-                    self.lock().counters.rounds_failed += 1;
-                }
+            if let Some((peer, address)) = self.prepare()
+                && let Err(error) = self.round(peer.remote(address)).await
+            {
+                tracing::debug!(%error, "a round of gossip has failed");
+                self.lock().counters.rounds_failed += 1;
             }
         }
     }

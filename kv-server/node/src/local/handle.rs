@@ -73,7 +73,7 @@ impl LocalNode {
     /// Closes the sessions of the HTTP server within `timeout`, except for those with a write of unknown outcome.
     pub async fn close(&self, timeout: Duration) {
         if self.started().is_some() {
-            let context = RequestContext { timeout: timeout, ..RequestContext::internal() };
+            let context = RequestContext { timeout, ..RequestContext::internal() };
             let closed = self.ask_node(context, |call| async move {
                 call.writer().close(call.deadline).await;
                 Ok(())
