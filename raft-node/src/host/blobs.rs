@@ -11,7 +11,7 @@ use crate::disk::Files;
 
 /// Named byte strings on the disk of one node. They are not replicated. Cheap to clone.
 ///
-/// A name has 1 to 200 ASCII letters, digits, `-`, `_`, `.` and `:`. Calls take effect in the order in which they begin, on
+/// A name has 1 to 200 lowercase ASCII letters, digits, `-`, `_`, `.` and `:`. Calls take effect in the order in which they begin, on
 /// another thread than the caller's.
 #[derive(Clone)]
 pub struct Blobs {
@@ -99,10 +99,11 @@ impl Blobs {
 }
 
 fn file_of(name: &str) -> io::Result<String> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:".contains(&byte);
+    // Some file systems would give `a` and `A` one file.
+    let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b':');
     if !(1..=NAME_SIZE_MAX).contains(&name.len()) || !name.bytes().all(is_allowed) {
         let rule = format!(
-            "the name of a blob has 1 to {NAME_SIZE_MAX} ASCII letters, digits, `-`, `_`, `.` and `:`"
+            "the name of a blob has 1 to {NAME_SIZE_MAX} lowercase ASCII letters, digits, `-`, `_`, `.` and `:`"
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, rule));
     }

@@ -30,7 +30,9 @@ async fn a_damaged_blob_and_a_path_are_errors() {
     let host = open("127.0.0.1:0", &directory).unwrap();
     host.blobs.save("a", Bytes::from("value")).await.unwrap();
     assert_eq!(host.blobs.load("a").await.unwrap().unwrap(), "value");
-    assert_eq!(host.blobs.load("../a").await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    for name in ["../a", "A", ""] {
+        assert_eq!(host.blobs.load(name).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+    }
 
     std::fs::write(directory.path().join("blobs/a.blob"), "other value").unwrap();
     assert_eq!(host.blobs.load("a").await.unwrap_err().kind(), ErrorKind::InvalidData);
