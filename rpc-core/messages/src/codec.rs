@@ -1,8 +1,11 @@
 //! Typed bodies as CBOR (RFC 8949).
 //!
 //! The encoding is the one of ciborium, which remains the reference: tests compare both in both directions.
-//! This codec exists because ciborium takes as long to decode a small body as the rest of a call. It reads
-//! the same input, with three differences. An array with more elements than the type is an error, instead of
+//! This codec exists for its speed. With ciborium, three nodes execute 1.7 times the instructions for a native put, and
+//! 1.25 times for a get. Through gRPC, it is 1.4 times for a put, and the same for a get (`cost --at leader --callers 64`
+//! in kv-client/benches/peers).
+//!
+//! It reads the same input, with three differences. An array with more elements than the type is an error, instead of
 //! leaving the rest unread. A text or byte string may have any length, whatever it is read into. Tags other
 //! than those of big integers are dropped, even if the type accepts any value (`ciborium::Value`).
 //!
