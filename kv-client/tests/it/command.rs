@@ -694,7 +694,7 @@ async fn completions_and_man_pages_need_neither_key_nor_network() {
 #[tokio::test]
 async fn a_peer_without_a_store_is_not_called_silent() {
     let stranger = Real::start_serving(Security::insecure(), |_| Services::new());
-    for command in [&["status"][..], &["top"], &["fault", "isolate", "1"]] {
+    for command in [&["status"][..], &["top"], &["health"], &["fault", "isolate", "1"]] {
         stranger.run(command).await.says(5, "answers, but serves no store");
     }
     stranger.run(&["get", "key"]).await.says(7, "not a node of the store");

@@ -5,6 +5,8 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use kv_client::api;
+use kv_client::shell::no_store;
+use rpc_core::rpc::{CallError, Code, Never};
 
 use crate::cli::common::context::Context;
 use crate::cli::common::nodes;
@@ -49,7 +51,10 @@ impl Health {
     async fn ask(&self, context: &Context, timeout: Duration) -> anyhow::Result<api::Health> {
         let deadline = context.runtime.now() + timeout;
         let (endpoint, node) = nodes::first(context, deadline).await?;
-        let silence = |_| anyhow!("{endpoint} did not answer within {timeout:?}");
+        let silence = |error: CallError<Never>| match error {
+            CallError::Rpc(error) if error.code == Code::MethodNotFound => anyhow!(no_store(&endpoint)),
+            _ => anyhow!("{endpoint} did not answer within {timeout:?}"),
+        };
         let health = node.health_local().deadline(deadline).await.map_err(silence)?;
         if !health.healthy || !self.member {
             return Ok(health);

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use kv_client::api::{KvClusterClient, KvError, SnapshotOffer, SnapshotPart};
+use kv_client::shell::no_store;
 use rpc_core::endpoint::Lane;
-use rpc_core::rpc::CallError;
+use rpc_core::rpc::{CallError, Code};
 use rpc_core::runtime::Instant;
 use serde::Serialize;
 
@@ -170,6 +171,7 @@ async fn offered(context: &Context, deadline: Instant) -> Result<(KvClusterClien
             Err(CallError::Method(error @ KvError::Denied { .. })) => {
                 return Err(Failed::Denied(error.to_string()));
             }
+            Err(CallError::Rpc(error)) if error.code == Code::MethodNotFound => refused.push(no_store(name)),
             Err(error) => refused.push(format!("{name}: {error}")),
         }
     }
