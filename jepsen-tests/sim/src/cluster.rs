@@ -1,22 +1,18 @@
-//! Simulated nodes with their disks and links.
+//! The processes of a service on simulated machines.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_node::disk::sim::{SimDisk, SimDiskOptions};
-use raft_node::resolver::Literal;
-use raft_node::{Blobs, Host, NodeConfig};
-use rpc_core::driver::fault::LinkPolicy;
+use raft_node::Host;
 use rpc_core::random::SeededRandom;
 use rpc_core::runtime::BoxFuture;
-use rpc_core::security::Security;
 use rpc_core::sim::World;
 
 use crate::history::History;
+use crate::machines::Machines;
 
 /// Virtual time after which a wait fails. Leases of 30 s have ended by then.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -32,19 +28,12 @@ pub struct Cluster<N> {
     /// Mean time between two operations in [`Cluster::run`]. Default: 100 ms.
     pub interval: Duration,
     pub(crate) seed: u64,
-    pub(crate) world: World,
+    pub(crate) machines: Machines,
     pub(crate) random: SeededRandom,
     pub(crate) history: Arc<Mutex<History>>,
     pub(crate) operation_count: u64,
-    machines: BTreeMap<u64, Machine<N>>,
+    processes: BTreeMap<u64, Arc<Mutex<Process<N>>>>,
     start: Box<dyn Fn(Host) -> BoxFuture<Result<N, String>>>,
-}
-
-/// What outlives the processes of one node.
-struct Machine<N> {
-    disk: SimDisk,
-    blobs: SimDisk,
-    process: Arc<Mutex<Process<N>>>,
 }
 
 enum Process<N> {
@@ -66,11 +55,7 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         F: Future<Output = Result<N, E>> + Send + 'static,
         E: fmt::Display,
     {
-        assert!((1..=255).contains(&count), "a cluster has 1 to 255 nodes, not {count}");
-        let world = World::new(seed);
-        let disk = || SimDisk::new(world.fork_random(), SimDiskOptions::default());
-        let machine =
-            || Machine { disk: disk(), blobs: disk(), process: Arc::new(Mutex::new(Process::Down)) };
+        let machines = Machines::new(seed, count);
         let start = move |host: Host| -> BoxFuture<Result<N, String>> {
             let started = start(host);
             Box::pin(async move { started.await.map_err(|error| format!("{error:#}")) })
@@ -78,13 +63,13 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         let mut cluster = Self {
             duration: Duration::from_secs(20),
             interval: Duration::from_millis(100),
-            machines: (1..=count).map(|id| (id, machine())).collect(),
-            random: world.fork_random(),
+            processes: (1..=count).map(|id| (id, Arc::new(Mutex::new(Process::Down)))).collect(),
+            random: machines.world().fork_random(),
             history: Arc::default(),
             operation_count: 0,
             start: Box::new(start),
             seed,
-            world,
+            machines,
         };
         cluster.heal();
         cluster
@@ -92,16 +77,16 @@ impl<N: Clone + Send + 'static> Cluster<N> {
 
     /// Returns the world, for other faults and for its trace.
     pub fn world(&self) -> &World {
-        &self.world
+        self.machines.world()
     }
 
     /// Returns the nodes that run, by their ids.
     pub fn nodes(&self) -> BTreeMap<u64, N> {
-        let running = |(id, machine): (&u64, &Machine<N>)| match &*machine.process.lock() {
+        let running = |(id, process): (&u64, &Arc<Mutex<Process<N>>>)| match &*process.lock() {
             Process::Running(node) => Some((*id, node.clone())),
             _ => None,
         };
-        self.machines.iter().filter_map(running).collect()
+        self.processes.iter().filter_map(running).collect()
     }
 
     /// Runs a function on a node, and lets time pass until it returns.
@@ -114,20 +99,43 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         F: Future<Output = T> + Send + 'static,
     {
         let node = self.nodes().remove(&id).unwrap_or_else(|| panic!("node {id} does not run"));
-        let task = self.world.runtime(id).spawn("test", function(node));
-        let observer = self.world.observer();
-        match self.world.run(async move { observer.timeout(WAIT_MAX, task).await }) {
+        let task = self.world().runtime(id).spawn("test", function(node));
+        let observer = self.world().observer();
+        match self.world().run(async move { observer.timeout(WAIT_MAX, task).await }) {
             Ok(Ok(result)) => result,
             _ => panic!("the function at node {id} has not returned within {WAIT_MAX:?}"),
         }
     }
 
+    /// As [`Cluster::on`], but repeats the function each second until it succeeds.
+    ///
+    /// # Panics
+    /// Panics with the last error after two virtual minutes.
+    #[track_caller]
+    pub fn until_ok<T, E, F>(&mut self, id: u64, function: impl Fn(N) -> F) -> T
+    where
+        T: Send + 'static,
+        E: fmt::Display + Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        let end = self.world().now() + WAIT_MAX;
+        loop {
+            match self.on(id, &function) {
+                Ok(value) => return value,
+                Err(error) => {
+                    assert!(self.world().now() < end, "node {id} still fails after {WAIT_MAX:?}: {error:#}")
+                }
+            }
+            self.pass(Duration::from_secs(1));
+        }
+    }
+
     /// Lets virtual time pass.
     pub fn pass(&mut self, time: Duration) {
-        let end = self.world.now() + time;
-        while self.world.now() < end {
-            let sleep = self.world.observer().sleep(STEP.min(end - self.world.now()));
-            self.world.run(sleep);
+        let end = self.world().now() + time;
+        while self.world().now() < end {
+            let sleep = self.world().observer().sleep(STEP.min(end - self.world().now()));
+            self.world().run(sleep);
             self.restart(|process| matches!(process, Process::Failed(_)));
         }
     }
@@ -144,23 +152,27 @@ impl<N: Clone + Send + 'static> Cluster<N> {
 
     /// Ends the process of a node, as `kill -9` does. Its disk keeps what was written.
     pub fn crash(&mut self, id: u64) {
-        self.world.crash(id);
-        *self.machines[&id].process.lock() = Process::Down;
+        self.world().crash(id);
+        *self.processes[&id].lock() = Process::Down;
     }
 
     /// As [`Cluster::crash`], but the disk may lose what was not synced.
     pub fn cut_power(&mut self, id: u64) {
         self.crash(id);
-        self.machines[&id].disk.crash();
-        self.machines[&id].blobs.crash();
+        self.machines.cut_power(id);
+    }
+
+    /// Cuts the power of all nodes at once, and then does the same as [`Cluster::heal`].
+    pub fn blackout(&mut self) {
+        for id in self.machines.ids() {
+            self.cut_power(id);
+        }
+        self.heal();
     }
 
     /// Cuts all links between these nodes and the others.
     pub fn partition(&mut self, side: &[u64]) {
-        for (inside, outside) in self.links_leaving(side) {
-            self.cut(inside, outside);
-            self.cut(outside, inside);
-        }
+        self.machines.partition(side);
     }
 
     /// Ends all faults, and lets time pass until every node runs.
@@ -169,13 +181,13 @@ impl<N: Clone + Send + 'static> Cluster<N> {
     /// Panics if a node does not start within two virtual minutes.
     pub fn heal(&mut self) {
         self.end_faults();
-        if self.wait(|cluster| cluster.nodes().len() == cluster.machines.len()) {
+        if self.wait(|cluster| cluster.nodes().len() == cluster.processes.len()) {
             return;
         }
         // The last step has restarted the nodes that had failed. Their reasons are of interest.
-        self.world.run(self.world.observer().sleep(WAIT_MAX));
-        for (id, machine) in &self.machines {
-            match &*machine.process.lock() {
+        self.world().run(self.world().observer().sleep(WAIT_MAX));
+        for (id, process) in &self.processes {
+            match &*process.lock() {
                 Process::Failed(error) => panic!("node {id} does not start: {error}"),
                 Process::Down | Process::Starting => panic!("the start of node {id} does not return"),
                 Process::Running(_) => {}
@@ -183,36 +195,20 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         }
     }
 
-    pub(crate) fn ids(&self) -> Vec<u64> {
-        self.machines.keys().copied().collect()
-    }
-
-    pub(crate) fn links_leaving(&self, side: &[u64]) -> Vec<(u64, u64)> {
-        let others = || self.machines.keys().filter(|id| !side.contains(id));
-        side.iter().flat_map(|inside| others().map(|outside| (*inside, *outside))).collect()
-    }
-
-    pub(crate) fn cut(&self, from: u64, to: u64) {
-        self.world.set_link(from, to, LinkPolicy { cut: true, ..LinkPolicy::default() });
-    }
-
     /// As [`Cluster::heal`], without waiting.
     pub(crate) fn end_faults(&mut self) {
-        self.world.heal_links();
-        self.world.set_default_link(LinkPolicy {
-            delay_min_us: 100,
-            delay_max_us: 500,
-            ..LinkPolicy::default()
-        });
+        self.machines.heal_links();
         self.restart(|process| matches!(process, Process::Down));
-        self.machines.keys().for_each(|id| self.world.resume(*id));
+        for id in self.machines.ids() {
+            self.world().resume(id);
+        }
     }
 
     /// Lets time pass until `condition` holds. Returns false if that takes too long.
     pub(crate) fn wait(&mut self, condition: impl Fn(&Self) -> bool) -> bool {
-        let end = self.world.now() + WAIT_MAX;
+        let end = self.world().now() + WAIT_MAX;
         while !condition(self) {
-            if self.world.now() >= end {
+            if self.world().now() >= end {
                 return false;
             }
             self.pass(STEP);
@@ -221,23 +217,15 @@ impl<N: Clone + Send + 'static> Cluster<N> {
     }
 
     fn restart(&self, is_due: fn(&Process<N>) -> bool) {
-        for (&id, machine) in &self.machines {
-            if !is_due(&machine.process.lock()) {
+        for (&id, process) in &self.processes {
+            if !is_due(&process.lock()) {
                 continue;
             }
-            *machine.process.lock() = Process::Starting;
-            let runtime = self.world.start(id);
-            let members = self.machines.keys().map(|id| (*id, address(*id).to_string())).collect();
-            let started = (self.start)(Host {
-                runtime: runtime.clone(),
-                config: NodeConfig::new(id, members),
-                security: Security::insecure(),
-                socket: Box::new(self.world.bind(id, address(id))),
-                resolver: Arc::new(Literal),
-                disk: machine.disk.open(&runtime),
-                blobs: Blobs::new(runtime.clone(), machine.blobs.open(&runtime).files),
-            });
-            let process = Arc::clone(&machine.process);
+            *process.lock() = Process::Starting;
+            let host = self.machines.boot(id, Machines::address(id));
+            let runtime = host.runtime.clone();
+            let started = (self.start)(host);
+            let process = Arc::clone(process);
             runtime.spawn("start", async move {
                 let started = started.await;
                 *process.lock() = started.map_or_else(Process::Failed, Process::Running);
@@ -246,19 +234,8 @@ impl<N: Clone + Send + 'static> Cluster<N> {
     }
 }
 
-fn address(id: u64) -> SocketAddr {
-    ([10, 0, 0, id as u8], 7301).into()
-}
-
-impl<N> Drop for Cluster<N> {
-    fn drop(&mut self) {
-        // Its tasks may have clones of the world, which would keep it alive.
-        self.world.end();
-    }
-}
-
 impl<N> fmt::Debug for Cluster<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Cluster({} nodes at {:?})", self.machines.len(), self.world.now())
+        f.debug_tuple("Cluster").field(&self.machines).finish()
     }
 }

@@ -30,7 +30,7 @@ impl Fault {
 
     /// Begins the fault, and returns the nodes that it hits.
     pub(crate) fn begin<N: Clone + Send + 'static>(self, cluster: &mut Cluster<N>) -> Vec<u64> {
-        let mut hit = cluster.ids();
+        let mut hit = cluster.machines.ids();
         if !matches!(self, Self::Loss | Self::Blackout) {
             let minority = (hit.len() as u64 - 1) / 2;
             cluster.random.shuffle(&mut hit);
@@ -39,19 +39,29 @@ impl Fault {
         }
         match self {
             Self::Partition => cluster.partition(&hit),
-            Self::OneWay => {
-                cluster.links_leaving(&hit).into_iter().for_each(|(from, to)| cluster.cut(from, to))
-            }
-            Self::Loss => cluster.world.set_default_link(LinkPolicy {
+            Self::OneWay => cluster.machines.mute(&hit),
+            Self::Loss => cluster.world().set_default_link(LinkPolicy {
                 loss: 150_000,
                 duplicate: 100_000,
                 delay_min_us: 200,
                 delay_max_us: 15_000,
                 ..LinkPolicy::default()
             }),
-            Self::Pause => hit.iter().for_each(|id| cluster.world.pause(*id)),
-            Self::Crash => hit.iter().for_each(|id| cluster.crash(*id)),
-            Self::PowerCut | Self::Blackout => hit.iter().for_each(|id| cluster.cut_power(*id)),
+            Self::Pause => {
+                for id in &hit {
+                    cluster.world().pause(*id);
+                }
+            }
+            Self::Crash => {
+                for id in &hit {
+                    cluster.crash(*id);
+                }
+            }
+            Self::PowerCut | Self::Blackout => {
+                for id in &hit {
+                    cluster.cut_power(*id);
+                }
+            }
         }
         hit
     }

@@ -44,7 +44,7 @@
 //! Modules, each of which uses only earlier ones:
 //! - `history`, `checker`: operations on registers, and whether they are linearizable
 //! - `operation`: one operation of a workload, which records its part of the history
-//! - `cluster`: nodes with their disks and links
+//! - `machines`, `cluster`: machines with their disks and links, and the processes of a service on them
 //! - `faults`, `run`: the faults that a seed draws, and a workload under them
 //! - `seeds`: the loop over seeds
 
@@ -52,12 +52,14 @@ pub mod checker;
 mod cluster;
 mod faults;
 pub mod history;
+mod machines;
 mod operation;
 mod run;
 mod seeds;
 
 pub use self::cluster::Cluster;
 pub use self::faults::Fault;
+pub use self::machines::Machines;
 pub use self::operation::{Operation, Pending};
 pub use self::run::Report;
 pub use self::seeds::for_seeds;

@@ -15,7 +15,7 @@ use crate::operation::Operation;
 /// Maximum number of open operations of one node. The checker's time grows steeply with their number.
 const OPEN_PER_NODE_MAX: usize = 4;
 
-/// What a workload has done.
+/// Results, faults and history of a workload.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report<T> {
@@ -40,17 +40,19 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let end = self.world.now() + self.duration;
-        let open = self.ids().into_iter().map(|id| (id, Arc::new(()))).collect();
+        let end = self.world().now() + self.duration;
+        let open = self.machines.ids().into_iter().map(|id| (id, Arc::new(()))).collect();
         let mut load = Load { workload, open, results: Arc::default(), begun: 0 };
         let mut faults: Vec<Fault> = Vec::new();
         let mut deck: Vec<Fault> = Vec::new();
-        while self.world.now() < end {
+        while self.world().now() < end {
             let calm = self.draw_time(Duration::from_millis(1_500));
             load.continue_for(self, calm);
 
             // A fault finds the most when it hits operations in their midst.
-            self.nodes().into_iter().for_each(|(id, node)| load.begin(self, id, node));
+            for (id, node) in self.nodes() {
+                load.begin(self, id, node);
+            }
             let head_start = self.draw_time(Duration::from_millis(6));
             self.pass(head_start);
 
@@ -86,14 +88,14 @@ impl<N: Clone + Send + 'static> Cluster<N> {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let call = self.world.now().as_nanos() as u64;
+        let call = self.world().now().as_nanos() as u64;
         let hit = fault.begin(self);
         // Some faults end within an election, and some outlast the timeout of a request.
         let longest = Duration::from_secs(if self.random.below(6) == 0 { 8 } else { 2 });
         let time = self.draw_time(longest);
         load.continue_for(self, time);
         self.end_faults();
-        let ret = Some(self.world.now().as_nanos() as u64);
+        let ret = Some(self.world().now().as_nanos() as u64);
         let nemesis = Nemesis { f: format!("{fault:?}"), value: Some(format!("{hit:?}")), call, ret };
         self.history.lock().nemeses.push(nemesis);
     }
@@ -119,19 +121,20 @@ impl<W, T: Send + 'static> Load<W, T> {
         W: Fn(N, Operation) -> F,
         F: Future<Output = T> + Send + 'static,
     {
-        let end = cluster.world.now() + time;
-        while cluster.world.now() < end {
+        let end = cluster.world().now() + time;
+        while cluster.world().now() < end {
             let nodes: Vec<(u64, N)> = cluster.nodes().into_iter().collect();
             if let Some((id, node)) = cluster.random.pick(&nodes).cloned() {
                 self.begin(cluster, id, node);
             }
             let pause = cluster.draw_time(cluster.interval * 2);
-            cluster.pass(pause.min(end - cluster.world.now()));
+            cluster.pass(pause.min(end - cluster.world().now()));
         }
     }
 
     fn begin<N, F>(&mut self, cluster: &mut Cluster<N>, id: u64, node: N)
     where
+        N: Clone + Send + 'static,
         W: Fn(N, Operation) -> F,
         F: Future<Output = T> + Send + 'static,
     {
@@ -143,13 +146,13 @@ impl<W, T: Send + 'static> Load<W, T> {
         let operation = Operation {
             number: cluster.operation_count,
             node: id,
-            runtime: cluster.world.observer(),
+            runtime: cluster.world().observer(),
             history: Arc::clone(&cluster.history),
         };
         let work = (self.workload)(node, operation);
         let open = Arc::clone(&self.open[&id]);
         let results = Arc::clone(&self.results);
-        cluster.world.runtime(id).spawn("operation", async move {
+        cluster.world().runtime(id).spawn("operation", async move {
             let result = work.await;
             results.lock().push(result);
             drop(open);

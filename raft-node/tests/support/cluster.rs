@@ -1,4 +1,4 @@
-//! Simulated cluster, with the operations that the tests need.
+//! Nodes with the interface for bytes on the machines of `jepsen_sim`, and the requests that scripted tests make.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, ready};
@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use jepsen_sim::Machines;
 use raft_node::command::{Record, SESSIONS_MAX};
 use raft_node::config::Timers;
 use raft_node::disk::Disk;
@@ -16,11 +17,12 @@ use raft_node::machine::{ApplyContext, Rows, StateMachine};
 use raft_node::outcome::{OpenOutcome, WriteOutcome};
 use raft_node::resolver::{KnownAddresses, Literal, NameCache};
 use raft_node::status::{Phase, Role, Status};
-use raft_node::{Boot, ChangeError, MemberChange, Node, NodeConfig, StartError};
+use raft_node::{Boot, ChangeError, Host, MemberChange, Node, NodeConfig, StartError};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::driver::names;
 use rpc_core::peer::Peer;
 use rpc_core::runtime::{BoxFuture, Instant, Runtime};
+use rpc_core::security::Security;
 use rpc_core::sim::{World, sweep};
 
 use crate::support::counter::{Counter, add, number};
@@ -48,7 +50,7 @@ pub(crate) struct Cluster {
     /// Highest format level of nodes that are started next.
     pub(crate) level_max: u8,
     runtimes: BTreeMap<u64, Runtime>,
-    disks: BTreeMap<u64, SimDisk>,
+    machines: Machines,
     configure: fn(&mut NodeConfig),
 }
 
@@ -120,13 +122,11 @@ impl Cluster {
 
     /// As [`Cluster::new`], but changes every node's configuration.
     pub(crate) fn with(seed: u64, count: u64, configure: fn(&mut NodeConfig)) -> Self {
-        let world = World::new(seed);
+        let machines = Machines::new(seed, count);
+        let world = machines.world().clone();
         if std::env::var_os("TRACE").is_some_and(|value| !value.is_empty()) {
             world.print_trace(|line| eprintln!("{line}"));
         }
-        world.set_default_link(LinkPolicy { delay_min_us: 100, delay_max_us: 500, ..LinkPolicy::default() });
-        let disk = |_| SimDisk::new(world.fork_random(), SimDiskOptions::default());
-        let disks = (1..=count).map(|number| (number, disk(number))).collect();
         let observer = world.observer();
         let (nodes, miscounting, moved) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (sessions_max, level_max, runtimes) = (SESSIONS_MAX, LEVEL, BTreeMap::new());
@@ -141,7 +141,7 @@ impl Cluster {
             sessions_max,
             level_max,
             runtimes,
-            disks,
+            machines,
             configure,
         }
     }
@@ -160,7 +160,7 @@ impl Cluster {
     }
 
     pub(crate) fn numbers(&self) -> Vec<u64> {
-        self.disks.keys().copied().collect()
+        self.machines.ids()
     }
 
     /// Returns the numbers of all nodes except `number`. There must be `COUNT` of them.
@@ -187,10 +187,8 @@ impl Cluster {
     }
 
     pub(crate) fn try_start(&mut self, number: u64) -> Result<(), StartError> {
-        let runtime = self.world.start(number);
+        let Host { runtime, disk, socket, .. } = self.machines.boot(number, self.address(number));
         self.runtimes.insert(number, runtime.clone());
-        let disk = self.disks[&number].open(&runtime);
-        let socket = self.world.bind(number, self.address(number));
         if let Some(names) = &self.names {
             names.set(self.listed(number), self.address(number));
         }
@@ -210,7 +208,8 @@ impl Cluster {
             let boot = Boot::open(runtime.clone(), disk, Arc::new(machine), config).await?;
             let peer = Peer::builder(runtime)
                 .services(boot.services())
-                .start_insecure(socket)
+                .security(Security::insecure())
+                .start(socket)
                 .expect("method names differ");
             Ok(boot.start(peer, known))
         });
@@ -244,14 +243,13 @@ impl Cluster {
     /// Cuts the power of a node and returns a copy of its disk.
     pub(crate) fn copy_disk(&mut self, number: u64) -> SimDisk {
         self.crash(number);
-        self.disks[&number].copy()
+        self.machines.disk(number).copy()
     }
 
     /// Cuts the power of a node. Data that was not durable may be lost.
     pub(crate) fn crash(&mut self, number: u64) {
         self.nodes.remove(&number);
-        self.world.crash(number);
-        self.disks[&number].crash();
+        self.machines.cut_power(number);
     }
 
     /// Cuts the power of all nodes.
@@ -270,7 +268,7 @@ impl Cluster {
     /// As [`Cluster::restart`], with another disk.
     pub(crate) fn restart_with(&mut self, number: u64, disk: SimDisk) {
         self.crash(number);
-        self.disks.insert(number, disk);
+        self.machines.replace_disk(number, disk);
         self.start(number);
     }
 
@@ -286,58 +284,53 @@ impl Cluster {
     /// Stops a node and replaces its disk with an empty one.
     pub(crate) fn wipe(&mut self, number: u64) {
         self.crash(number);
-        self.disks[&number].wipe();
+        self.machines.disk(number).wipe();
     }
 
     /// Swaps the disks of two nodes.
     pub(crate) fn swap_disks(&mut self, one: u64, two: u64) {
-        let disk = self.disks[&one].clone();
-        let other = self.disks.insert(two, disk).expect("a node has a disk");
-        self.disks.insert(one, other);
+        let other = self.machines.replace_disk(two, self.machines.disk(one).clone());
+        self.machines.replace_disk(one, other);
     }
 
     /// Gives `number` the disk of the same node in another cluster. Returns its previous disk.
     pub(crate) fn take_disk(&mut self, number: u64, other: &Self) -> SimDisk {
-        self.disks.insert(number, other.disks[&number].clone()).expect("a node has a disk")
+        self.machines.replace_disk(number, other.machines.disk(number).clone())
     }
 
     pub(crate) fn give_disk(&mut self, number: u64, disk: SimDisk) {
-        self.disks.insert(number, disk);
+        self.machines.replace_disk(number, disk);
     }
 
     /// Opens the disk of a stopped node.
     pub(crate) fn open_disk(&self, number: u64) -> Disk {
-        self.disks[&number].open(&self.observer)
+        self.machines.disk(number).open(&self.observer)
     }
 
     /// Makes the next sync of a node's disk fail.
     pub(crate) fn fail_disk(&self, number: u64) {
-        self.disks[&number].fail_syncs(1);
+        self.machines.disk(number).fail_syncs(1);
     }
 
     /// Sets the free space on a node's disk in bytes. With 0, its syncs fail.
     pub(crate) fn set_free(&self, number: u64, bytes: u64) {
-        self.disks[&number].set_free(bytes);
+        self.machines.disk(number).set_free(bytes);
     }
 
     /// Sets the duration of every sync of a node's disk.
     pub(crate) fn slow_disk(&self, number: u64, sync_time: Duration) {
         let options = SimDiskOptions { sync_time_min: sync_time, sync_time_max: sync_time };
-        self.disks[&number].set_options(options);
+        self.machines.disk(number).set_options(options);
     }
 
     /// Begins or ends a time in which no sync of a node returns.
     pub(crate) fn stall_disk(&self, number: u64, is_stalled: bool) {
-        self.disks[&number].set_stalled(is_stalled);
+        self.machines.disk(number).set_stalled(is_stalled);
     }
 
     /// Cuts `number` off from all others, in both directions.
     pub(crate) fn isolate(&self, number: u64) {
-        let cut = LinkPolicy { cut: true, ..LinkPolicy::default() };
-        for other in self.numbers().into_iter().filter(|other| *other != number) {
-            self.world.set_link(number, other, cut);
-            self.world.set_link(other, number, cut);
-        }
+        self.machines.partition(&[number]);
     }
 
     /// Sets the time that messages between two nodes take in each direction.
@@ -349,7 +342,7 @@ impl Cluster {
     }
 
     pub(crate) fn heal(&self) {
-        self.world.heal_links();
+        self.machines.heal_links();
     }
 
     pub(crate) fn run<T: Send + 'static>(&self, future: impl Future<Output = T> + Send + 'static) -> T {
@@ -383,7 +376,7 @@ impl Cluster {
     }
 
     pub(crate) fn led(&self) -> Option<u64> {
-        let majority = self.disks.len() / 2 + 1;
+        let majority = self.numbers().len() / 2 + 1;
         let leads = |number: &&u64| self.status(**number).role == Role::Leader;
         let leader = *self.nodes.keys().filter(leads).max_by_key(|number| self.status(**number).vote.term)?;
         let id = self.status(leader).id;
@@ -506,7 +499,7 @@ pub(crate) fn value(record: &Record) -> u64 {
 }
 
 pub(crate) fn address(number: u64) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, number as u8], 7301))
+    Machines::address(number)
 }
 
 /// Maximum size of the unsaved state in bytes. It is small, so that tests with a few hundred writes include
