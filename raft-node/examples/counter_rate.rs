@@ -91,12 +91,11 @@ async fn serve(index: usize, directory: &Path) -> Result<(), Box<dyn Error>> {
 async fn measure() -> Result<(), Box<dyn Error>> {
     let runtime = system::runtime(tokio::runtime::Handle::current());
     let first = CountClient::new(Peer::connect(PEERS[0].1, Security::insecure()).await?);
-    let leader = loop {
-        match first.leader().await {
-            Ok(Some(address)) => break address,
-            _ => runtime.sleep(Duration::from_millis(100)).await,
-        }
-    };
+    // A command waits for the first election.
+    if first.add(0).await? != Outcome::Committed(0) {
+        return Err("the nodes have not started".into());
+    }
+    let leader = first.leader().await?.ok_or("there is no leader")?;
     let counter = CountClient::new(Peer::connect(leader, Security::insecure()).await?);
 
     let end = runtime.now() + TIME;

@@ -12,7 +12,7 @@ use super::encoding;
 use super::machine::{Encoded, Machine};
 use super::outcome::{Forgotten, Outcome, Reason};
 use super::table::{Table, TableError};
-use super::writer::{Pauses, Writer, Written};
+use super::writer::{Pauses, Writer};
 use crate::host::Host;
 use crate::node::{Boot, Node};
 use crate::outcome::{ChangeError, Consistency, NodeRefusal, ReadError, WriteOutcome};
@@ -66,17 +66,12 @@ impl<M: Machine> Replica<M> {
     ) -> impl Future<Output = Outcome<M::Output>> + Send + use<'_, M> {
         let body = encoding::encode_command(command);
         async move {
-            let body = match body {
-                Ok(body) => body,
+            match body {
+                Ok(body) => self.shared.writer.write(body, self.deadline()).await,
                 Err(error) => {
                     let reason = format!("the command cannot be encoded and read back: {error}");
-                    return Outcome::NotCommitted(Reason::Invalid(reason));
+                    Outcome::NotCommitted(Reason::Invalid(reason))
                 }
-            };
-            match self.shared.writer.write(body, self.deadline()).await {
-                Written::Settled(record, token) => Outcome::of(&record, token),
-                Written::Refused(refusal) => Outcome::NotCommitted(refusal.into()),
-                Written::Unknown(token) => Outcome::Unknown(token),
             }
         }
     }

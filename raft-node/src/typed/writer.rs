@@ -12,7 +12,9 @@ use raft_types::Token;
 use raft_types::session::{Full, SessionId, Sessions, WriteEnd};
 use rpc_core::rpc::retry::{Attempts, Backoff};
 use rpc_core::runtime::{Instant, Runtime};
+use serde::de::DeserializeOwned;
 
+use super::outcome::Outcome;
 use crate::command::Record;
 use crate::machine::StateMachine;
 use crate::node::Node;
@@ -22,13 +24,6 @@ use crate::outcome::{NodeRefusal, OpenOutcome, WriteOutcome};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
 /// Minimum time for another attempt. One that the deadline cuts off would put a refused command in doubt.
 const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(50);
-
-/// End of all attempts to write a command.
-pub(super) enum Written {
-    Settled(Record, Token),
-    Refused(NodeRefusal),
-    Unknown(Token),
-}
 
 /// Writes each command exactly once.
 pub(super) struct Writer<S: StateMachine> {
@@ -44,37 +39,45 @@ impl<S: StateMachine> Writer<S> {
         Self { runtime, node, sessions: Mutex::default(), opening: tokio::sync::Mutex::new(()) }
     }
 
-    pub(super) async fn write(&self, body: Bytes, deadline: Instant) -> Written {
+    pub(super) async fn write<T: DeserializeOwned>(&self, body: Bytes, deadline: Instant) -> Outcome<T> {
         let mut pauses = Pauses::new(&self.runtime, deadline);
         loop {
             let refusal = match self.reserve(deadline).await {
                 Ok(slot) => match self.attempt(&slot, &body, deadline).await {
-                    Attempt::Settled(record) => return Written::Settled(record, slot.token),
+                    Attempt::Settled(record) => return slot.settle(&record),
                     Attempt::Unknown => return Box::pin(self.settle(slot, &body, deadline)).await,
-                    Attempt::Refused(refusal) => refusal,
+                    Attempt::Refused(refusal) => {
+                        slot.end(WriteEnd::Unused);
+                        refusal
+                    }
                     Attempt::SessionLost => NodeRefusal::Deadline,
                 },
                 Err(refusal) => refusal,
             };
             if let Err(refusal) = pauses.wait_after(refusal).await {
-                return Written::Refused(refusal);
+                return Outcome::NotCommitted(refusal.into());
             }
         }
     }
 
     /// Repeats a command that may be in a log, under the same sequence. No refusal settles it any more.
-    async fn settle(&self, slot: Slot<'_>, body: &Bytes, deadline: Instant) -> Written {
+    async fn settle<T: DeserializeOwned>(
+        &self,
+        slot: Slot<'_>,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Outcome<T> {
         let mut pauses = Pauses::new(&self.runtime, deadline);
         let mut refusal = NodeRefusal::Deadline;
         while pauses.wait_after(refusal).await.is_ok() {
             refusal = match self.attempt(&slot, body, deadline).await {
-                Attempt::Settled(record) => return Written::Settled(record, slot.token),
+                Attempt::Settled(record) => return slot.settle(&record),
                 Attempt::Unknown => NodeRefusal::Deadline,
                 Attempt::Refused(refusal) => refusal,
                 Attempt::SessionLost => break,
             };
         }
-        Written::Unknown(slot.hold())
+        slot.hold()
     }
 
     /// Closes the sessions, except for those whose tokens must stay valid.
@@ -157,8 +160,8 @@ enum Attempt {
     SessionLost,
 }
 
-/// Sequence of one command. When it is dropped, the floor may pass it, because nobody can ask for its outcome. A late
-/// attempt is then refused as stale.
+/// Sequence of one command. If its caller leaves, the floor may pass it, because nobody has its token. A late attempt is
+/// then refused as stale. No copy of this process can need that number: a member must never run twice.
 struct Slot<'a> {
     sessions: &'a Mutex<Sessions>,
     session: SessionId,
@@ -167,10 +170,22 @@ struct Slot<'a> {
 }
 
 impl Slot<'_> {
-    /// Returns the token, and keeps the floor below it. Anybody can then resolve it, however often, until it expires.
-    fn hold(mut self) -> Token {
-        self.end = WriteEnd::Unknown;
-        self.token
+    fn settle<T: DeserializeOwned>(self, record: &Record) -> Outcome<T> {
+        match Outcome::of(record, self.token) {
+            Outcome::Unknown(_) => self.hold(),
+            outcome => outcome,
+        }
+    }
+
+    /// Gives the token out, and keeps the floor below it. Anybody can then resolve it, however often, until it expires.
+    fn hold<T>(self) -> Outcome<T> {
+        let token = self.token;
+        self.end(WriteEnd::Unknown);
+        Outcome::Unknown(token)
+    }
+
+    fn end(mut self, end: WriteEnd) {
+        self.end = end;
     }
 }
 

@@ -26,4 +26,5 @@ mod spare;
 #[path = "../support/mod.rs"]
 mod support;
 mod typed;
+mod typed_versions;
 mod witnesses;

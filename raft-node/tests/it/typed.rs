@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use jepsen_sim::Cluster;
 use raft_node::command::{SEQUENCE_WINDOW, Verdict};
 use raft_node::outcome::WriteOutcome;
 use raft_node::status::Role;
-use raft_node::typed::{Forgotten, Machine, Outcome, Reason, Replica, TableError, TableMut, Token};
+use raft_node::typed::{Forgotten, Outcome, Reason, Replica, Token};
 use rpc_core::driver::fault::LinkPolicy;
 use rpc_core::runtime::Runtime;
 
@@ -105,45 +104,8 @@ fn an_invalid_command_changes_nothing_and_stops_no_node() {
     });
     assert_matches!(malformed, WriteOutcome::Settled(record) if record.verdict == Verdict::RolledBack);
 
-    (1..=3).for_each(|id| cluster.cut_power(id));
-    cluster.heal();
+    cluster.blackout();
     assert_eq!(write(&cluster, 3, Command::Add(1)), committed(1));
-}
-
-/// Stands for an older version of `Numbers`, if its node is 3.
-#[derive(Clone)]
-enum Version {
-    New(Replica<Numbers>),
-    Old(Replica<Older>),
-}
-
-struct Older;
-
-impl Machine for Older {
-    type Command = bool;
-    type Output = ();
-    type Value = u64;
-
-    fn apply(&self, _: &mut TableMut<'_, u64>, _: bool) -> Result<(), TableError> {
-        Ok(())
-    }
-}
-
-#[test]
-fn a_node_stops_at_a_command_that_only_other_versions_can_read() {
-    let cluster = Cluster::start(1, 3, async |host: raft_node::Host| match host.config.id {
-        3 => Replica::start(Older, host).await.map(Version::Old),
-        _ => Replica::start(Numbers, host).await.map(Version::New),
-    });
-    cluster.on(1, async |node| {
-        let Version::New(node) = node else { unreachable!() };
-        assert_eq!(node.write(&Command::Add(1)).await, committed(1));
-    });
-    let reason = cluster.on(3, async |node| {
-        let Version::Old(node) = node else { unreachable!() };
-        node.node().stopped().await
-    });
-    assert!(reason.failure().unwrap().contains("cannot read a command that another version"), "{reason:?}");
 }
 
 #[test]
