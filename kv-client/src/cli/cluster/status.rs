@@ -124,7 +124,7 @@ fn text(
     }
     let mut notes = overview(asked, roster);
     let attendance = Attendance::new(asked, roster);
-    for NodeAnswer { name, answer, .. } in attendance.nodes() {
+    for node @ NodeAnswer { name, answer, .. } in attendance.nodes() {
         match answer {
             Ok(status) => {
                 let label = names::node(roster, status.id);
@@ -160,11 +160,15 @@ fn text(
                 let member = attendance.member_at(name);
                 let is_silent =
                     member.map_or(why == NO_ANSWER, |it| attendance.presence(it) == Presence::Silent);
-                if !is_silent {
+                let role = match is_silent {
+                    _ if node.is_stranger() => NO_STORE,
+                    true => NO_ANSWER,
+                    false => NOT_ASKED,
+                };
+                if role != NO_ANSWER {
                     notes.push(format!("{name}: {why}"));
                 }
                 let id = member.map(|member| member.id);
-                let role = if is_silent { NO_ANSWER } else { NOT_ASKED };
                 let node = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
                 table.add_row([node.as_str(), name, role, "", "", "", "", "", &name_of(id)]);
             }
@@ -509,6 +513,8 @@ fn hex(id: u128) -> String {
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 const QUOTAS_SHOWN: usize = 5;
 const NOT_ASKED: &str = "not asked";
+/// Role of a program that answers, but is no node.
+const NO_STORE: &str = "no store";
 
 #[cfg(test)]
 mod tests {
@@ -574,6 +580,17 @@ mod tests {
 
     fn failed(name: &str, why: &str) -> NodeAnswer<api::Status> {
         NodeAnswer { name: name.to_owned(), answer: Err(why.to_owned()), ..asked(9, Role::Follower, 0, &[]) }
+    }
+
+    #[test]
+    fn a_program_that_is_no_node_is_not_called_silent() {
+        let node = |id| asked(id, Role::Follower, 2, &[1, 2, 3]);
+        for address in ["10.0.0.3:7301", "host:80"] {
+            let nodes = [node(1), node(2), failed(address, api::Denial::NO_METHOD)];
+            let text = text(&nodes, &[], &Roster::default(), adding);
+            assert!(text.lines().any(|line| line.contains(address) && line.ends_with(NO_STORE)), "{text}");
+            assert!(text.contains("it is not a node of the store") && !text.contains(NO_ANSWER), "{text}");
+        }
     }
 
     fn unresolved(id: u64) -> NodeAnswer<api::Status> {

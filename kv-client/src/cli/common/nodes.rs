@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use kv_client::Client;
-use kv_client::api::{KvNodeClient, Status};
+use kv_client::api::{Denial, KvNodeClient, Status};
 use rpc_core::rpc::{Call, CallError, Code, Never};
 use rpc_core::runtime::{Instant, Runtime};
 use serde::de::DeserializeOwned;
@@ -19,6 +19,13 @@ pub(crate) struct NodeAnswer<R> {
     pub(crate) answer: Result<R, String>,
     /// Time halfway between the request and its answer.
     pub(crate) at: Instant,
+}
+
+impl<R> NodeAnswer<R> {
+    /// Returns whether a program has answered that does not serve the request.
+    pub(crate) fn is_stranger(&self) -> bool {
+        self.answer.as_ref().is_err_and(|why| why == Denial::NO_METHOD)
+    }
 }
 
 /// Returns the status of all nodes that can be found. A node that was reached under two names is included
@@ -107,24 +114,24 @@ pub(crate) async fn ask<R: DeserializeOwned + Send + 'static>(
             context.runtime.spawn("ask", async move {
                 let begun = runtime.now();
                 let deadline = begun + timeout;
-                let mut is_stranger = false;
                 let answer = match address(&client, &runtime, &name, deadline).await.map(|it| client.node(it))
                 {
-                    Ok(node) => call(&node).deadline(deadline).await.map_err(|error| {
-                        is_stranger =
-                            matches!(error, CallError::Rpc(error) if error.code == Code::MethodNotFound);
-                        NO_ANSWER.to_owned()
+                    Ok(node) => call(&node).deadline(deadline).await.map_err(|error| match error {
+                        CallError::Rpc(error) if error.code == Code::MethodNotFound => {
+                            Denial::NO_METHOD.to_owned()
+                        }
+                        _ => NO_ANSWER.to_owned(),
                     }),
                     Err(why) => Err(format!("{why:#}")),
                 };
                 let at = begun + (runtime.now() - begun) / 2;
-                (NodeAnswer { name, answer, at }, is_stranger)
+                NodeAnswer { name, answer, at }
             })
         })
         .collect();
     for task in tasks {
-        if let Ok((node, is_stranger)) = task.await {
-            if is_stranger {
+        if let Ok(node) = task.await {
+            if node.is_stranger() {
                 context.note_stranger(&node.name);
             }
             asked.push(node);
@@ -149,7 +156,7 @@ fn unseen_members(asked: &[NodeAnswer<Status>]) -> Vec<String> {
     others
 }
 
-/// Error of a node that was asked. Any other error means that no request could be sent.
+/// Error of a node that was asked. Any other error is a stranger's, or means that no request could be sent.
 pub(crate) const NO_ANSWER: &str = "no answer";
 /// Maximum number of members that are asked in addition to the endpoints.
 const MEMBERS_MAX: usize = 64;

@@ -38,7 +38,7 @@ impl<'a> Attendance<'a> {
     /// Returns the asked nodes, without those that may be another one under a second address.
     pub(in crate::cli::cluster) fn nodes(self) -> impl Iterator<Item = &'a NodeAnswer<Status>> {
         self.asked.iter().filter(move |node| match self.member_at(&node.name) {
-            _ if node.answer.is_ok() => true,
+            _ if node.answer.is_ok() || node.is_stranger() => true,
             Some(member) => self.answer_for(member).is_none(),
             None => self.absent().next().is_none(),
         })
@@ -92,12 +92,13 @@ impl<'a> Attendance<'a> {
 
     /// Returns the endpoints without an answer that no member has as its address.
     fn strays(self) -> impl Iterator<Item = &'a NodeAnswer<Status>> {
-        self.asked.iter().filter(move |node| node.answer.is_err() && self.member_at(&node.name).is_none())
+        self.asked.iter().filter(move |node| {
+            node.answer.is_err() && !node.is_stranger() && self.member_at(&node.name).is_none()
+        })
     }
 
     fn is_silent_at(self, address: &str) -> bool {
-        self.asked
-            .iter()
-            .any(|node| node.name == address && node.answer.as_ref().is_err_and(|why| why == NO_ANSWER))
+        let mut asked = self.asked.iter().filter(|node| node.name == address);
+        asked.any(|node| node.is_stranger() || node.answer.as_ref().is_err_and(|why| why == NO_ANSWER))
     }
 }
