@@ -239,7 +239,7 @@ pub(crate) fn error(rejection: Rejection) -> Error {
 /// Returns the reason of a refusal, as [`CommitReply::Rejected`] has it.
 fn sentence(rejection: Rejection) -> String {
     match KvError::from(error(rejection)) {
-        KvError::Denied { reason } if !matches!(rejection, Rejection::Standby(_)) => reason,
+        KvError::Denied { reason } => reason,
         error => error.to_string(),
     }
 }
