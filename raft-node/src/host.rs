@@ -1,10 +1,8 @@
-//! What a node gets from its machine. A program that takes all of it from a [`Host`] runs unchanged in a simulation.
+//! The clock, socket and disk of a node. A program that takes all of it from a [`Host`] runs unchanged in a simulation.
 
 mod blobs;
 
-use std::fs::{DirBuilder, File};
 use std::net::{SocketAddr, ToSocketAddrs};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -72,16 +70,14 @@ impl Host {
 
         let directory = directory.as_ref();
         let disk = real::open(directory).map_err(io::Error::other)?;
-        let blobs = directory.join("blobs");
-        DirBuilder::new().recursive(true).mode(0o700).create(&blobs)?;
-        File::open(directory)?.sync_all()?;
+        let blobs = real::create_files(&directory.join("blobs"))?;
         Ok(Self {
             config: NodeConfig::new(id, members),
             security,
             socket: Box::new(socket),
             resolver: Arc::new(NameCache::new(runtime.clone(), bound)),
             disk,
-            blobs: Blobs::new(runtime.clone(), real::files(&blobs)),
+            blobs: Blobs::new(runtime.clone(), blobs),
             runtime,
         })
     }

@@ -31,18 +31,16 @@ async fn main() -> Result<()> {
             Security::insecure(),
         )?);
     }
-    let runtime = hosts[0].runtime.clone();
     let peers = try_join_all(hosts.into_iter().map(FileStore::start)).await?;
 
     let file: Bytes = (0..1_000_000_u32).map(|number| number as u8).collect();
-    // The peers must have found each other first.
-    while !peers[0].put("report", file.clone()).await? {
-        runtime.sleep(Duration::from_millis(100)).await;
+    let mut discovery = peers[0].gossip.watch();
+    while peers[0].gossip.known().len() < peers.len() {
+        discovery.changed().await;
     }
-    peers[0].tag("urgent".to_owned()).await?;
-    while peers[4].tags.get().iter().next().is_none() {
-        runtime.sleep(Duration::from_millis(100)).await;
-    }
+    ensure!(peers[0].put("report", file.clone()).await?, "the file was not stored");
+    peers[0].tags.update(|tags, actor| tags.insert(actor, "urgent".to_owned())).await?;
+    peers[4].tags.wait_for(|tags| tags.iter().len() > 0).await;
 
     peers[0].server.shutdown(Duration::from_secs(1)).await.map_err(anyhow::Error::msg)?;
     ensure!(peers[4].get("report").await? == Some(file), "the file has changed");

@@ -1,11 +1,14 @@
 //! The file store under partitions, crashes and power cuts.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use jepsen_sim::{Cluster, Operation};
+use jepsen_sim::{Cluster, Operation, for_seeds};
 
 use super::store::FileStore;
+
+#[test]
+fn files_and_tags_survive_faults() {
+    for_seeds(rpc_core::sim::sweep::cases(0..20), |seed| check(Cluster::start(seed, 5, FileStore::start)));
+}
 
 pub(crate) fn check(mut cluster: Cluster<FileStore>) {
     let report = cluster.run(async |peer: FileStore, operation: Operation| {
@@ -22,19 +25,14 @@ pub(crate) fn check(mut cluster: Cluster<FileStore>) {
             Ok(false) => put.fail(),
             Err(_) => {}
         }
-        let tag = operation.number().to_string();
-        peer.tag(tag.clone()).await.ok().map(|()| tag)
+        let tag = operation.number();
+        peer.tags.update(move |tags, actor| tags.insert(actor, tag.to_string())).await.unwrap();
+        Some(tag.to_string())
     });
 
-    cluster.nodes().into_keys().for_each(|id| cluster.cut_power(id));
-    cluster.heal();
-    // A peer that has missed a decision asks for it after half a minute.
-    let give_up = cluster.world().now() + Duration::from_secs(45);
+    cluster.blackout();
     for name in ["file-0", "file-1", "file-2"] {
-        while let Err(error) = cluster.on(1, async move |peer| peer.get(name).await) {
-            assert!(cluster.world().now() < give_up, "a file is lost: {error}");
-            cluster.pass(Duration::from_secs(1));
-        }
+        cluster.until_ok(1, async move |peer| peer.get(name).await);
     }
     cluster.until_all(|peer| report.results.iter().flatten().all(|tag| peer.tags.get().contains(tag)));
 }

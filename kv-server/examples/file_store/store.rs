@@ -28,8 +28,7 @@ pub(crate) struct FileStore {
     pub(crate) server: Server,
     pub(crate) tags: Shared<OrSet<String>>,
     runtime: Runtime,
-    blobs: Blobs,
-    gossip: Gossip,
+    pub(crate) gossip: Gossip,
     client: Client,
     flows: Flows,
     uploads: Arc<Mutex<BTreeMap<u64, Bytes>>>,
@@ -44,20 +43,19 @@ impl FileStore {
         let address: SocketAddr = host.config.address().parse()?;
         let server = Server::start_on(host, |_| {}).await?;
         gossip.start(server.peer(), address.into(), [seed])?;
-        let saved = blobs.load("tags").await?.map(|tags| codec::decode(&tags)).transpose()?;
-        let tags = gossip.share("tags", saved.unwrap_or_default())?;
+        let tags = gossip.share("tags", blobs.clone()).await?;
 
         let client = server.client();
-        let shelf = Shelf(blobs.clone());
-        server.serve(chunks_services(Arc::new(shelf.clone())))?;
-        server.serve(flows::serve_ballots(&client, address.to_string(), TTL_DEFAULT, shelf).await?)?;
+        let holder = Holder(blobs);
+        server.serve(chunks_services(Arc::new(holder.clone())))?;
+        server.serve(flows::serve_ballots(&client, address.to_string(), TTL_DEFAULT, holder).await?)?;
         let uploads: Arc<Mutex<BTreeMap<u64, Bytes>>> = Arc::default();
         let (peer, kv, own) = (server.peer().clone(), client.clone(), uploads.clone());
         let flows = Flows::new(&client).serve(PUT, move |flow, put: Put| {
             let data = own.lock().remove(&put.1.0);
             place(flow, peer.clone(), kv.clone(), put, data)
         });
-        Ok(Self { server, tags, runtime, blobs, gossip, client, flows, uploads })
+        Ok(Self { server, tags, runtime, gossip, client, flows, uploads })
     }
 
     /// Returns whether the file is stored. After an error, that is unknown.
@@ -87,11 +85,6 @@ impl FileStore {
         let chunks = gather::quorum(3, (0..3).map(fetch)).await.ok().context("a chunk is out of reach")?;
         Ok(Some(chunks.values().map(|(_, (_, chunk))| &chunk[..]).collect::<Vec<_>>().concat().into()))
     }
-
-    pub(crate) async fn tag(&self, tag: String) -> Result<()> {
-        self.tags.update(|tags, actor| tags.insert(actor, tag))?;
-        Ok(self.blobs.save("tags", self.tags.encoded()).await?)
-    }
 }
 
 /// Places all chunks or none, and then names the file. A peer that takes over from a dead one has no `data`.
@@ -118,15 +111,15 @@ trait Chunks {
 
 /// The chunks on the disk of one peer.
 #[derive(Clone)]
-struct Shelf(Blobs);
+struct Holder(Blobs);
 
-impl Chunks for Shelf {
+impl Chunks for Holder {
     async fn fetch(&self, _: Ctx, id: u64, chunk: usize) -> Result<Bytes, String> {
         self.0.load(&format!("{id}-{chunk}")).await.map_err(text)?.ok_or_else(|| text("no such chunk"))
     }
 }
 
-impl flows::Resource for Shelf {
+impl flows::Resource for Holder {
     async fn prepare(&self, ballot: &str, part: Bytes) -> Result<(), String> {
         if part == codec::NULL_ITEM {
             return Err(text("the peer that had the file is gone"));

@@ -5,6 +5,8 @@ mod partitions;
 #[path = "../../examples/file_store/store.rs"]
 mod store;
 
+use anyhow::ensure;
+use bytes::Bytes;
 use jepsen_sim::{Cluster, for_seeds};
 use raft_node::disk::sim::{SimDisk, SimDiskOptions};
 use raft_node::{Blobs, Host};
@@ -13,21 +15,46 @@ use rpc_core::sim::sweep;
 
 use self::store::FileStore;
 
-fn check(mut cluster: Cluster<FileStore>) {
-    cluster.duration = sweep::pick(cluster.duration / 3, cluster.duration);
+#[test]
+#[should_panic = "a chunk is out of reach"]
+fn chunks_that_are_only_in_memory_are_found_out() {
+    let mut cluster = Cluster::start(0, 3, |host: Host| {
+        let memory = SimDisk::new(SeededRandom::new(0), SimDiskOptions::default()).open(&host.runtime);
+        FileStore::start(Host { blobs: Blobs::new(host.runtime.clone(), memory.files), ..host })
+    });
+    cluster.duration /= 3;
     partitions::check(cluster);
 }
 
 #[test]
-fn files_and_tags_survive_faults() {
-    for_seeds(sweep::cases(0..20), |seed| check(Cluster::start(seed, 5, FileStore::start)));
-}
+fn an_upload_leaves_all_its_chunks_or_none() {
+    for_seeds(sweep::cases(0..20), |seed| {
+        let mut cluster = Cluster::start(seed, 3, async |host: Host| {
+            let blobs = host.blobs.clone();
+            anyhow::Ok((FileStore::start(host).await?, blobs))
+        });
+        cluster.duration /= sweep::pick(3, 1);
+        let report = cluster.run(async |(peer, _), operation| {
+            _ = peer.put(&operation.number().to_string(), Bytes::from("123456")).await;
+        });
 
-#[test]
-#[should_panic = "a file is lost"]
-fn chunks_that_are_only_in_memory_are_found_out() {
-    check(Cluster::start(0, 3, |host: Host| {
-        let memory = SimDisk::new(SeededRandom::new(0), SimDiskOptions::default()).open(&host.runtime);
-        FileStore::start(Host { blobs: Blobs::new(host.runtime.clone(), memory.files), ..host })
-    }));
+        let upload_count = report.results.len() + report.interrupted;
+        let blobs: Vec<Blobs> = cluster.nodes().into_values().map(|(_, blobs)| blobs).collect();
+        cluster.until_ok(1, |(peer, _)| {
+            let blobs = blobs.clone();
+            async move {
+                let mut file_count = 0;
+                for number in 1..=upload_count {
+                    file_count += usize::from(peer.get(&number.to_string()).await?.is_some());
+                }
+                assert!(file_count > 0);
+                for blobs in blobs {
+                    // Each of the three peers has two chunks of each file.
+                    let names = blobs.names().await?;
+                    ensure!(names.len() == 2 * file_count, "{names:?} for {file_count} files");
+                }
+                Ok(())
+            }
+        });
+    });
 }

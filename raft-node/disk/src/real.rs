@@ -46,7 +46,7 @@ use self::opening::{new_size, open_locked};
 use self::store::JournaledStore;
 use self::system::directory::Directory;
 pub use self::system::error::OpenError;
-use self::system::folder::{missing_folders, parent, space, sync_new};
+use self::system::folder::{create_private_folder, missing_folders, parent, space, sync_new};
 use self::system::lock::Lock;
 pub use self::system::os::{journal_descriptors, with_descriptor};
 use self::system::seams::{Db, Folder, Scheduler};
@@ -120,6 +120,16 @@ pub fn open_existing(folder: &Path) -> Result<Disk, OpenError> {
 /// Fails if one has it open.
 pub fn lock(folder: &Path) -> Result<impl Send + use<>, OpenError> {
     Lock::take(folder)
+}
+
+/// As [`files`], but first creates `folder` durably, if necessary.
+///
+/// # Errors
+/// Fails if that is not possible.
+pub fn create_files(folder: &Path) -> io::Result<Arc<dyn Files>> {
+    create_private_folder(folder)?;
+    sync_new(&[parent(folder)])?;
+    Ok(files(folder))
 }
 
 /// Returns the files of `folder`, which must exist.

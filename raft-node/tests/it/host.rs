@@ -4,8 +4,10 @@ use std::io::ErrorKind;
 
 use bytes::Bytes;
 use jepsen_sim::{Cluster, for_seeds};
-use raft_node::Host;
+use raft_node::disk::sim::{SimDisk, SimDiskOptions};
+use raft_node::{Blobs, Host};
 use rpc_core::security::Security;
+use rpc_core::sim::World;
 
 fn open(address: &str, directory: &tempfile::TempDir) -> std::io::Result<Host> {
     Host::open(2, address, &[(1, "localhost:1")], directory, Security::insecure())
@@ -53,5 +55,21 @@ fn blobs_are_registers_through_power_cuts() {
             }
             _ => operation.get("a").ok(blobs.load("a").await.unwrap()),
         });
+    });
+}
+
+#[test]
+fn blobs_leave_the_node_its_reserve() {
+    let world = World::new(1);
+    let runtime = world.start(1);
+    let disk = SimDisk::new(world.fork_random(), SimDiskOptions::default());
+    let files = disk.open(&runtime).files;
+    let reserve = files.space().unwrap().reserve();
+    let blobs = Blobs::new(runtime, files);
+    world.run(async move {
+        disk.set_free(reserve + 5);
+        blobs.save("a", Bytes::from("12345")).await.unwrap();
+        assert_eq!(blobs.save("b", Bytes::from("123456")).await.unwrap_err().kind(), ErrorKind::StorageFull);
+        assert!(blobs.names().await.unwrap().iter().eq(["a"]));
     });
 }

@@ -22,8 +22,8 @@
 //! # }
 //! ```
 //!
-//! **Your own values.** [`Gossip::share`] lets the rounds carry any [`Crdt`], such as a [`Counter`](crate::crdt::Counter) or an
-//! [`OrSet`](crate::crdt::OrSet). Its copies converge after a partition and after a restart.
+//! **Your own values.** [`Gossip::share`] lets the rounds carry any [`Crdt`](crate::crdt::Crdt), such as a [`Counter`](crate::crdt::Counter) or an
+//! [`OrSet`](crate::crdt::OrSet). Each node saves its copy, and the copies converge after a partition and after a restart.
 //!
 //! **Leaving and silence.** [`Gossip::leave`] writes a tombstone, which replaces all older copies of the
 //! entry. Every node renews its own entry at intervals. An entry that was not renewed for [`Config::silent`]
@@ -40,6 +40,7 @@
 //! refused entry is listed in the answer with the reason ([`RefusedEntry`]).
 
 mod contract;
+mod local_copy;
 // For `rpc-core-fuzzing`, not for programs.
 #[doc(hidden)]
 pub mod set;
@@ -56,21 +57,19 @@ use rpc_core_calls::peer::Peer;
 use rpc_core_calls::rpc::registry::NameCollision;
 use rpc_core_calls::rpc::{CallError, Ctx, Never, Remote};
 use rpc_core_runtime::Runtime;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
 
 pub use self::contract::{
     ADDRESSES_MAX, Advertisement, Difference, Digest, ENTRIES_MAX, Entry, Exchanged, NODES_MAX, News, NodeId,
     Peers, PeersClient, Reason, RefusedEntry, SERVICE_NAME_SIZE_MAX, SERVICES_MAX, State, TOMBSTONES_MAX,
 };
+pub use self::local_copy::{MERGED_SIZE_MAX, ShareError, Shareable, Storage, VALUE_SIZE_MAX};
 pub use self::set::AHEAD_MAX;
-pub use self::shared::{MERGED_SIZE_MAX, ShareError, Shared, VALUE_SIZE_MAX};
+pub use self::shared::Shared;
 
 use self::contract::{PATH, peers_services};
 use self::set::{EndpointSet, Moment};
 use self::shared::{Values, crdts_services};
-use crate::crdt::{Actor, Crdt};
 use crate::gather;
 
 /// Intervals and timeouts of gossip.
@@ -85,7 +84,7 @@ pub struct Config {
     /// Time for which a tombstone is kept. A copy that was disconnected for longer can restore the entry, for
     /// at most `silent`.
     pub tombstones_kept: Duration,
-    /// Maximum duration of one call in a round.
+    /// Maximum duration of one call about the set of nodes.
     pub timeout: Duration,
 }
 
@@ -164,7 +163,7 @@ impl Gossip {
             counters: Counters::default(),
         };
         let nudge = Arc::new(Notify::new());
-        let values = Arc::new(Values::new(Arc::clone(&nudge)));
+        let values = Arc::new(Values::new(runtime.clone(), Arc::clone(&nudge)));
         let inner =
             Inner { runtime, config, state: Mutex::new(state), nudge, changed: Notify::new(), values };
         Self { inner: Arc::new(inner) }
@@ -208,16 +207,17 @@ impl Gossip {
         Ok(())
     }
 
-    /// Shares a value with all nodes that share one of the same name and type. `value` is this node's copy at first:
-    /// an empty one, or what it has saved. Updates may let it grow to [`VALUE_SIZE_MAX`] bytes.
+    /// Shares a value with all nodes that share one of the same name and type. `storage` keeps this node's copy, which is
+    /// empty at the first start. Updates may let it grow to [`VALUE_SIZE_MAX`] bytes.
     ///
     /// # Errors
-    /// Fails if this node already uses the name, or if `value` is too large or cannot be encoded.
-    pub fn share<T>(&self, name: impl Into<String>, value: T) -> Result<Shared<T>, ShareError>
-    where
-        T: Crdt + Clone + Serialize + DeserializeOwned + Send + 'static,
-    {
-        self.inner.values.share(name.into(), value, Actor(self.inner.runtime.random_u64()))
+    /// Fails if this node already uses the name, or if the saved copy cannot be read as a `T`.
+    pub async fn share<T: Shareable>(
+        &self,
+        name: &str,
+        storage: impl Storage,
+    ) -> Result<Shared<T>, ShareError> {
+        self.inner.values.share(name, Box::new(storage)).await
     }
 
     /// Changes the advertisement of this node, and sends it to other nodes soon.
@@ -414,7 +414,7 @@ impl Inner {
                 break;
             }
         }
-        self.values.exchange_with(remote, self.config.timeout).await
+        self.values.exchange_with(remote).await
     }
 
     /// Runs one exchange. Returns true if there are more entries to exchange.

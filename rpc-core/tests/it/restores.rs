@@ -129,3 +129,38 @@ fn a_connection_outlasts_a_blocked_thread_but_not_a_pause_of_the_process() {
         assert_eq!(client.counters().connections_established, connection_count);
     }
 }
+
+#[cfg(feature = "gossip")]
+#[test]
+fn a_shared_value_gets_a_new_actor_after_a_pause_of_the_process() {
+    use std::future::ready;
+    use std::io;
+
+    use bytes::Bytes;
+    use rpc_core::crdt::Counter;
+    use rpc_core::gossip::{Config, Gossip, NodeId, Storage};
+
+    struct Nowhere;
+
+    impl Storage for Nowhere {
+        fn load(&self, _: &str) -> BoxFuture<io::Result<Option<Bytes>>> {
+            Box::pin(ready(Ok(None)))
+        }
+
+        fn save(&self, _: &str, _: Bytes) -> BoxFuture<io::Result<()>> {
+            Box::pin(ready(Ok(())))
+        }
+    }
+
+    let world = World::new(3);
+    let backend = Arc::new(Counting { below: world.start(CLIENT), pause_count: AtomicU64::new(0) });
+    let gossip = Gossip::new(Runtime::new(Arc::<Counting>::clone(&backend)), NodeId(1), Config::default());
+    world.run(async move {
+        let counter = gossip.share::<Counter>("visits", Nowhere).await.unwrap();
+        let actor = async || counter.update(|_, actor| actor).await.unwrap();
+        let first = actor().await;
+        assert_eq!(actor().await, first);
+        backend.pause_count.store(1, Ordering::Relaxed);
+        assert_ne!(actor().await, first);
+    });
+}

@@ -1,4 +1,4 @@
-//! What a program does with the node that it embeds: it calls the store, and serves its own methods on the same socket.
+//! A node inside another program, which calls the store, and serves its own methods on the same socket.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;

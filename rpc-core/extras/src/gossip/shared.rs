@@ -4,24 +4,20 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
-use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rpc_core_calls::rpc::codec::{self, CodecError};
 use rpc_core_calls::rpc::{CallError, Ctx, Never, Remote};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use rpc_core_runtime::{BoxFuture, Runtime};
 use tokio::sync::Notify;
 
-use crate::crdt::{Actor, Crdt};
+use super::local_copy::{Encoded, LocalCopy, ShareError, Shareable, Storage};
+use crate::crdt::Actor;
 
-/// Size in bytes of CBOR up to which an update may let a value grow.
-pub const VALUE_SIZE_MAX: usize = 256 * 1024;
-/// Size in bytes up to which a merge may let a value grow. Sixteen copies that were filled apart still converge.
-pub const MERGED_SIZE_MAX: usize = 16 * VALUE_SIZE_MAX;
+/// Time for one call, which may carry the largest value in both directions, and save it.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Name of the service.
 pub(super) const PATH: &str = "crdts";
@@ -42,192 +38,142 @@ pub(super) trait Crdts {
 
 /// A node's copy of a value that all nodes change, also while they are cut off. Cheap to clone.
 ///
-/// It is only in memory. A node that restarts gets the value from the others, but an update is lost if its node ends before
-/// passing it on. To prevent that, save [`Shared::encoded`] after the update, and begin the next start with what was saved.
+/// Whatever it shows is durable on this node, so it never goes back. Until gossip has passed an update on, only this
+/// node's storage has it.
 pub struct Shared<T> {
-    copy: Arc<Mutex<LocalCopy<T>>>,
-    actor: Actor,
-    /// Starts a round soon.
-    nudge: Arc<Notify>,
+    copy: Arc<LocalCopy<T>>,
+    writer: Arc<Writer>,
 }
 
-impl<T: Crdt + Clone + Serialize + DeserializeOwned> Shared<T> {
+impl<T: Shareable> Shared<T> {
     /// Returns the value as this node knows it.
     pub fn get(&self) -> T {
-        self.copy.lock().value.clone()
+        self.copy.saved.borrow().value.clone()
     }
 
-    /// Returns the value as CBOR, which [`codec::decode`] reads.
-    pub fn encoded(&self) -> Bytes {
-        self.copy.lock().encoded.bytes.clone()
+    /// Waits until `condition` holds for the value.
+    pub async fn wait_for(&self, mut condition: impl FnMut(&T) -> bool) {
+        let mut saved = self.copy.saved.subscribe();
+        saved.wait_for(|version| condition(&version.value)).await.expect("`self` has the sender");
     }
 
-    /// Changes the value, and passes it on soon. `change` must not use this value in another way. It gets the actor of this
-    /// process, which is new after each start. The time of an update grows with the size of the value.
+    /// Changes the value, returns when that is durable, and passes it on soon. `change` runs on another thread, and gets the
+    /// actor of this process. The time of an update grows with the size of the value. If the future is dropped, the change
+    /// may still take effect.
     ///
     /// # Errors
-    /// Fails if the value would grow beyond [`VALUE_SIZE_MAX`], or cannot be encoded. It is then unchanged.
-    pub fn update<R>(&self, change: impl FnOnce(&mut T, Actor) -> R) -> Result<R, ShareError> {
-        let mut copy = self.copy.lock();
-        let mut value = copy.value.clone();
-        let result = change(&mut value, self.actor);
-        let changed = LocalCopy::new(value)?;
-        let size = changed.encoded.bytes.len();
-        // A value that merges have made too large must be able to shrink.
-        if size > VALUE_SIZE_MAX.max(copy.encoded.bytes.len()) {
-            return Err(ShareError::TooLarge { size, size_max: VALUE_SIZE_MAX });
-        }
-        *copy = changed;
-        self.nudge.notify_one();
-        Ok(result)
+    /// Fails if the value would grow beyond [`VALUE_SIZE_MAX`](super::VALUE_SIZE_MAX), or cannot be encoded and read back.
+    /// It is then unchanged. If the storage fails, the outcome is [unknown](ShareError::Unknown).
+    pub async fn update<R: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut T, Actor) -> R + Send + 'static,
+    ) -> Result<R, ShareError> {
+        let writer = Arc::clone(&self.writer);
+        self.copy.update(move |value| change(value, writer.actor())).await
     }
 }
 
 impl<T> Clone for Shared<T> {
     fn clone(&self) -> Self {
-        Self { copy: Arc::clone(&self.copy), actor: self.actor, nudge: Arc::clone(&self.nudge) }
+        Self { copy: Arc::clone(&self.copy), writer: Arc::clone(&self.writer) }
     }
 }
 
 impl<T: fmt::Debug> fmt::Debug for Shared<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Shared").field(&self.copy.lock().value).finish()
+        f.debug_tuple("Shared").field(&self.copy.saved.borrow().value).finish()
     }
 }
 
-/// Reason why a value is not shared or changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ShareError {
-    /// The value would exceed its limit.
-    #[error("a shared value of {size} bytes exceeds the limit of {size_max}")]
-    TooLarge {
-        /// Size in bytes.
-        size: usize,
-        /// Limit in bytes.
-        size_max: usize,
-    },
-    /// The value cannot be encoded, or another node's copy cannot be decoded.
-    #[error(transparent)]
-    Codec(#[from] CodecError),
-    /// This node already shares a value with this name.
-    #[error("a value is already shared as `{0}`")]
-    NameInUse(String),
+/// Source of the actor of this process. An actor that continued from an older copy would repeat its own changes, and a
+/// merge would drop some. So there is a new one after each start, which may be from a backup, and after each pause, which
+/// may be the snapshot of a machine.
+struct Writer {
+    runtime: Runtime,
+    /// With the number of pauses before it was drawn.
+    actor: Mutex<Option<(Actor, Option<u64>)>>,
 }
 
-/// A value with its encoding.
-struct LocalCopy<T> {
-    value: T,
-    encoded: Encoded,
-}
-
-impl<T: Serialize> LocalCopy<T> {
-    fn new(value: T) -> Result<Self, ShareError> {
-        let bytes = codec::encode(&value)?;
-        check_merged_size(&bytes)?;
-        Ok(Self { value, encoded: Encoded { digest: digest_of(&bytes), bytes } })
+impl Writer {
+    fn actor(&self) -> Actor {
+        let pause_count = self.runtime.pause_count();
+        let mut actor = self.actor.lock();
+        actor.take_if(|(_, count_before)| *count_before != pause_count);
+        actor.get_or_insert_with(|| (Actor(self.runtime.nonce()), pause_count)).0
     }
-}
-
-#[derive(Clone)]
-struct Encoded {
-    bytes: Bytes,
-    digest: u64,
-}
-
-/// Equal values with different digests, as from programs of two compilers, only cost traffic.
-fn digest_of(bytes: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(bytes);
-    hasher.finish()
-}
-
-fn check_merged_size(bytes: &[u8]) -> Result<(), ShareError> {
-    if bytes.len() > MERGED_SIZE_MAX {
-        return Err(ShareError::TooLarge { size: bytes.len(), size_max: MERGED_SIZE_MAX });
-    }
-    Ok(())
 }
 
 /// A copy without its type.
 trait AnyCopy: Send + Sync {
     fn encoded(&self) -> Encoded;
 
-    /// Returns whether the copy has changed.
-    fn merge(&self, other: &[u8]) -> Result<bool, ShareError>;
+    fn merge_bytes(self: Arc<Self>, other: Bytes) -> BoxFuture<Result<(), ShareError>>;
 }
 
-impl<T: Crdt + Clone + Serialize + DeserializeOwned + Send> AnyCopy for Mutex<LocalCopy<T>> {
+impl<T: Shareable> AnyCopy for LocalCopy<T> {
     fn encoded(&self) -> Encoded {
-        self.lock().encoded.clone()
+        self.saved.borrow().encoded.clone()
     }
 
-    fn merge(&self, other: &[u8]) -> Result<bool, ShareError> {
-        check_merged_size(other)?;
-        let other: T = codec::decode(other)?;
-        let mut copy = self.lock();
-        let mut value = copy.value.clone();
-        let has_changed = value.merge(other);
-        if has_changed {
-            *copy = LocalCopy::new(value)?;
-        }
-        Ok(has_changed)
+    fn merge_bytes(self: Arc<Self>, other: Bytes) -> BoxFuture<Result<(), ShareError>> {
+        Box::pin(async move { self.merge(other).await })
     }
 }
 
 /// All values of one node.
 pub(super) struct Values {
+    runtime: Runtime,
     copies: Mutex<BTreeMap<String, Arc<dyn AnyCopy>>>,
     nudge: Arc<Notify>,
 }
 
 impl Values {
-    pub(super) fn new(nudge: Arc<Notify>) -> Self {
-        Self { copies: Mutex::default(), nudge }
+    pub(super) fn new(runtime: Runtime, nudge: Arc<Notify>) -> Self {
+        Self { runtime, copies: Mutex::default(), nudge }
     }
 
-    pub(super) fn share<T>(&self, name: String, value: T, actor: Actor) -> Result<Shared<T>, ShareError>
-    where
-        T: Crdt + Clone + Serialize + DeserializeOwned + Send + 'static,
-    {
-        let copy = Arc::new(Mutex::new(LocalCopy::new(value)?));
-        match self.copies.lock().entry(name) {
+    pub(super) async fn share<T: Shareable>(
+        &self,
+        name: &str,
+        storage: Box<dyn Storage>,
+    ) -> Result<Shared<T>, ShareError> {
+        let copy =
+            Arc::new(LocalCopy::load(name, storage, self.runtime.clone(), Arc::clone(&self.nudge)).await?);
+        match self.copies.lock().entry(name.to_owned()) {
             Entry::Occupied(entry) => return Err(ShareError::NameInUse(entry.key().clone())),
             Entry::Vacant(entry) => entry.insert(Arc::clone(&copy) as Arc<dyn AnyCopy>),
         };
         self.nudge.notify_one();
-        Ok(Shared { copy, actor, nudge: Arc::clone(&self.nudge) })
+        Ok(Shared {
+            copy,
+            writer: Arc::new(Writer { runtime: self.runtime.clone(), actor: Mutex::default() }),
+        })
     }
 
     /// Merges each value with the copy at another node, in both directions.
-    pub(super) async fn exchange_with(
-        &self,
-        remote: Remote,
-        timeout: Duration,
-    ) -> Result<(), CallError<Never>> {
+    pub(super) async fn exchange_with(&self, remote: Remote) -> Result<(), CallError<Never>> {
         let other = CrdtsClient::new(remote);
         let copies = self.copies.lock().clone();
         for (name, copy) in copies {
-            let pull = other.exchange(name.clone(), copy.encoded().digest, None);
-            let Some(theirs) = pull.timeout(timeout).await? else { continue };
-            self.merge(&name, &*copy, &theirs);
+            let exchange = |digest: u64, value: Option<Bytes>| {
+                other.exchange(name.clone(), digest, value).timeout(EXCHANGE_TIMEOUT)
+            };
+            let Some(theirs) = exchange(copy.encoded().digest, None).await? else { continue };
+            merge(&name, &copy, theirs.clone()).await;
             let Encoded { bytes, digest } = copy.encoded();
             if bytes != theirs
-                && let Some(theirs) =
-                    other.exchange(name.clone(), digest, Some(bytes)).timeout(timeout).await?
+                && let Some(theirs) = exchange(digest, Some(bytes)).await?
             {
-                self.merge(&name, &*copy, &theirs);
+                merge(&name, &copy, theirs).await;
             }
         }
         Ok(())
     }
+}
 
-    fn merge(&self, name: &str, copy: &dyn AnyCopy, other: &[u8]) {
-        match copy.merge(other) {
-            Ok(true) => self.nudge.notify_one(),
-            Ok(false) => {}
-            Err(error) => tracing::warn!(name, %error, "the copy of another node is not merged"),
-        }
+async fn merge(name: &str, copy: &Arc<dyn AnyCopy>, other: Bytes) {
+    if let Err(error) = Arc::clone(copy).merge_bytes(other).await {
+        tracing::warn!(name, %error, "the copy of another node is not merged");
     }
 }
 
@@ -241,7 +187,7 @@ impl Crdts for Values {
     ) -> Result<Option<Bytes>, Never> {
         let Some(copy) = self.copies.lock().get(&name).cloned() else { return Ok(None) };
         if let Some(value) = value {
-            self.merge(&name, &*copy, &value);
+            merge(&name, &copy, value).await;
         }
         let own = copy.encoded();
         Ok((own.digest != digest).then_some(own.bytes))

@@ -1,3 +1,5 @@
+mod shared;
+
 use std::net::Ipv4Addr;
 
 use rpc_core_calls::rpc::codec;
@@ -5,7 +7,7 @@ use rpc_core_runtime::driver::fault::LinkPolicy;
 use rpc_core_runtime::sim::{World, sweep};
 
 use super::*;
-use crate::crdt::{Counter, OrSet, Stamp};
+use crate::crdt::Stamp;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -564,68 +566,4 @@ fn a_watch_tells_who_was_forgotten_and_who_leaves_tells_three() {
     let notified = mesh.world.run(async move { observer.timeout(7 * MINUTE, watch.changed()).await });
     assert!(notified.is_ok());
     assert_eq!(ids(&mesh.gossip(1)), [1, 2, 3, 4]);
-}
-
-#[test]
-fn a_counter_converges_after_a_partition_and_a_restart() {
-    let mut mesh = Mesh::new(1, 50_000).complete(3);
-    let share = |mesh: &Mesh, node| mesh.gossip(node).share("visits", Counter::default()).unwrap();
-    let add =
-        |copy: &Shared<Counter>, amount| copy.update(|counter, actor| counter.add(actor, amount)).unwrap();
-    let mut copies = [1, 2, 3].map(|node| share(&mesh, node));
-
-    mesh.cut(&[3]);
-    add(&copies[0], 1);
-    add(&copies[2], 20);
-    mesh.sleep(MINUTE / 3);
-    assert_eq!(copies.each_ref().map(|copy| copy.get().value()), [1, 1, 20]);
-    mesh.world.heal_links();
-    mesh.sleep(MINUTE / 3);
-    assert_eq!(copies.each_ref().map(|copy| copy.get().value()), [21; 3]);
-
-    // The new process counts before it has heard of the old one's 20.
-    mesh.crash(3);
-    mesh.start(3, 7_003, 7_001);
-    copies[2] = share(&mesh, 3);
-    add(&copies[2], 300);
-    mesh.sleep(MINUTE / 3);
-    assert_eq!(copies.each_ref().map(|copy| copy.get().value()), [321; 3]);
-}
-
-#[test]
-fn copies_that_were_filled_apart_converge_and_can_then_only_shrink() {
-    let mesh = Mesh::new(1, 0).complete(2);
-    let copies = [1, 2].map(|node| mesh.gossip(node).share("tags", OrSet::<String>::default()).unwrap());
-    let large = |letter: &str| letter.repeat(VALUE_SIZE_MAX * 2 / 3);
-    let insert = |copy: &Shared<OrSet<String>>, tag| copy.update(|tags, actor| tags.insert(actor, tag));
-    insert(&copies[0], large("a")).unwrap();
-    insert(&copies[1], large("b")).unwrap();
-    assert!(matches!(
-        insert(&copies[1], large("c")),
-        Err(ShareError::TooLarge { size_max: VALUE_SIZE_MAX, .. })
-    ));
-
-    mesh.sleep(MINUTE / 10);
-    assert!(copies.iter().all(|copy| copy.get().iter().eq(&[large("a"), large("b")])));
-    assert!(insert(&copies[0], "small".to_owned()).is_err());
-    assert_eq!(copies[0].update(|tags, _| tags.remove(&large("b"))), Ok(true));
-    mesh.sleep(MINUTE / 10);
-    assert!(copies[1].get().iter().eq(&[large("a")]));
-}
-
-#[test]
-fn a_value_of_another_type_is_not_merged_and_holds_up_no_other() {
-    let mesh = Mesh::new(1, 0).complete(2);
-    let counter = mesh.gossip(1).share("a", Counter::default()).unwrap();
-    let set = mesh.gossip(2).share("a", OrSet::<u64>::default()).unwrap();
-    assert_eq!(
-        mesh.gossip(2).share("a", Counter::default()).unwrap_err(),
-        ShareError::NameInUse("a".to_owned())
-    );
-    let others = [1, 2].map(|node| mesh.gossip(node).share("b", Counter::default()).unwrap());
-    for copy in [&counter, &others[0]] {
-        copy.update(|counter, actor| counter.add(actor, 1)).unwrap();
-    }
-    mesh.sleep(MINUTE / 10);
-    assert_eq!((set.get(), others[1].get().value()), (OrSet::default(), 1));
 }
