@@ -39,10 +39,10 @@ impl FileStore {
         let runtime = host.runtime.clone();
         let blobs = host.blobs.clone();
         let gossip = Gossip::new(runtime.clone(), NodeId(host.config.id), Config::default());
-        let seed: SocketAddr = host.config.members[0].1.parse()?;
+        let seeds: Vec<SocketAddr> = host.config.members.iter().flat_map(|(_, it)| it.parse()).collect();
         let address: SocketAddr = host.config.address().parse()?;
         let server = Server::start_on(host, |_| {}).await?;
-        gossip.start(server.peer(), address.into(), [seed])?;
+        gossip.start(server.peer(), address.into(), seeds)?;
         let tags = gossip.share("tags", blobs.clone()).await?;
 
         let client = server.client();

@@ -71,8 +71,8 @@ fn mixed() -> (Cluster<Version>, Arc<AtomicBool>) {
     });
     cluster.on(1, async |node| {
         let node = node.upgraded();
-        node.read(|_| Ok(())).await.unwrap();
-        node.change(MemberChange::Lead { id: Some(1) }).await.unwrap();
+        node.read(|_| Ok(())).await.expect("a quorum");
+        node.change(MemberChange::Lead { id: Some(1) }).await.expect("it can lead");
     });
     (cluster, is_upgraded)
 }

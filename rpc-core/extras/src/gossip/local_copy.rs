@@ -38,7 +38,9 @@ pub trait Storage: Send + Sync + 'static {
 #[non_exhaustive]
 pub enum ShareError {
     /// The value would exceed its limit.
-    #[error("a shared value of {size} bytes exceeds the limit of {size_max}")]
+    #[error(
+        "the shared value would have {size} bytes, and may have {size_max}: remove something from it first"
+    )]
     TooLarge {
         /// Size in bytes.
         size: usize,
@@ -55,7 +57,7 @@ pub enum ShareError {
     #[error("the shared value cannot be loaded: {0}")]
     NotLoaded(io::Error),
     /// The change has panicked, or no thread could be started for it.
-    #[error("the change of a shared value has not run to its end")]
+    #[error("the shared value is unchanged: the change has panicked, or no thread could be started")]
     Interrupted,
     /// The change could not be saved. It takes effect with the next one that is, unless the process ends first.
     #[error("the change is not saved, but may still take effect: {0}")]
