@@ -5,6 +5,7 @@ mod advice;
 mod audit_file;
 mod backups;
 pub(crate) mod data_folder;
+mod descriptors;
 pub(crate) mod etcd_member;
 #[cfg_attr(not(feature = "http"), path = "node/http/absent.rs")]
 pub(crate) mod http;

@@ -3,7 +3,6 @@
 //! The port runs on the workers of the node, so that its work cannot delay consensus. It answers as soon as
 //! the process runs, with errors while the node cannot serve.
 
-mod descriptors;
 mod metrics;
 
 use std::io;
@@ -23,6 +22,7 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use tokio::sync::oneshot;
 
+use super::descriptors;
 use crate::config::http::{HttpConfig, has_credentials};
 use crate::process::exit::Exit;
 
