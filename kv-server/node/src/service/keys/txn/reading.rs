@@ -219,7 +219,12 @@ pub(super) struct Noted {
 
 impl Noted {
     pub(super) fn of(key: Visited<'_>) -> Self {
-        Self { key: Bytes::copy_from_slice(key.key), version: *key.version, value: key.value.cloned() }
+        Self::named(Bytes::copy_from_slice(key.key), key)
+    }
+
+    /// As [`Noted::of`], for a caller that has a copy of the key's `name`.
+    pub(super) fn named(name: Bytes, key: Visited<'_>) -> Self {
+        Self { key: name, version: *key.version, value: key.value.cloned() }
     }
 
     fn visited(&self) -> Visited<'_> {

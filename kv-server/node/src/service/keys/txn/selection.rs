@@ -1,5 +1,6 @@
 //! Keys of a range that belong to its answer, and the pages in which they are loaded.
 
+use bytes::{Bytes, BytesMut};
 use kv_client_protocol::api::{Item, Wanted};
 use kv_server_machine::txn::Range;
 use kv_server_machine::walk::Visited;
@@ -12,6 +13,8 @@ use crate::types::txn::{Listing, Rest, TxnError, wire_size};
 pub(super) const FREE_SIZE: usize = 4 << 10;
 /// Least number of bytes by which the room of a page grows.
 const GROWTH_MIN: usize = 16 << 10;
+/// Maximum size in bytes of a buffer that the keys of a page share, unless one key is longer.
+const KEY_BUFFER_SIZE_MAX: usize = 4 << 10;
 /// Memory of a key in a page besides its size on the wire, in bytes.
 const ITEM_OVERHEAD: usize = size_of::<Item>();
 
@@ -108,6 +111,8 @@ pub(super) struct Page {
     items: Vec<Item>,
     /// The same keys until their values are loaded, if those are wanted.
     unread: Vec<Noted>,
+    /// Unused end of the buffer that has the last keys.
+    key_buffer: BytesMut,
     reservation: Option<Reservation>,
     /// Number of bytes that further keys may take.
     free: usize,
@@ -116,12 +121,7 @@ pub(super) struct Page {
 impl Page {
     /// Creates a page that may fill a room.
     pub(super) fn in_reservation(reservation: Reservation) -> Self {
-        Self {
-            items: Vec::new(),
-            unread: Vec::new(),
-            free: reservation.size(),
-            reservation: Some(reservation),
-        }
+        Self { free: reservation.size(), reservation: Some(reservation), ..Self::default() }
     }
 
     /// Returns whether a key of `size` bytes fits.
@@ -133,18 +133,28 @@ impl Page {
     pub(super) fn add(&mut self, range: &Range, key: Visited<'_>) {
         self.free -= size_in(range, key) + ITEM_OVERHEAD;
         let version = key.version;
-        let noted = Noted::of(key);
+        let name = self.copy_key(key.key);
+        if range.wanted == Wanted::Values {
+            self.unread.push(Noted::named(name.clone(), key));
+        }
         self.items.push(Item {
-            key: noted.key.clone(),
+            key: name,
             value: None,
             created: version.created,
             modified: version.revision,
             version: version.number,
             lease: (version.tag != 0).then_some(version.tag),
         });
-        if range.wanted == Wanted::Values {
-            self.unread.push(noted);
+    }
+
+    /// Copies a key into a buffer that it shares with others. An allocation for each would take a fifth of the time of a list.
+    fn copy_key(&mut self, key: &[u8]) -> Bytes {
+        if self.key_buffer.capacity() < key.len() {
+            let size = (key.len() * self.items.len()).min(KEY_BUFFER_SIZE_MAX).max(key.len());
+            self.key_buffer = BytesMut::with_capacity(size);
         }
+        self.key_buffer.extend_from_slice(key);
+        self.key_buffer.split().freeze()
     }
 
     /// Loads the values of all keys, which were visited at `revision`.
