@@ -31,7 +31,7 @@ pub use config::{Access, Address, Config, UnixAddress};
 pub use etcd::ETCD_VERSION;
 pub use etcd::call::short_id;
 pub use kv_x509::{Restrictions, Revoked};
-pub use server::{Serving, further_descriptors, serve_node};
+pub use server::{Runtimes, Serving, further_descriptors, serve_node, serve_node_in};
 pub use source::etcd_source;
 pub use tls::clients::ClientAuthorities;
 pub use tls::tls_rules::TlsRules;

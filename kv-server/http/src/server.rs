@@ -121,8 +121,37 @@ impl Serving {
 /// # Errors
 /// Fails if the port cannot be opened, or if the configuration is not valid. The error is one sentence.
 pub fn serve_node(config: Config, node: LocalServer, shutdown: BoxFuture<()>) -> io::Result<Serving> {
+    let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+    serve_node_in(system::runtime(tokio).into(), config, node, shutdown)
+}
+
+/// Runtimes of a port. They have the same clock, and run their tasks in tokio runtimes with timers and I/O.
+#[derive(Clone, Debug)]
+pub struct Runtimes {
+    /// Starts the task of each connection.
+    pub connections: Runtime,
+    /// For all other work, including the requests of a connection.
+    pub work: Runtime,
+}
+
+impl From<Runtime> for Runtimes {
+    fn from(runtime: Runtime) -> Self {
+        Self { connections: runtime.clone(), work: runtime }
+    }
+}
+
+/// As [`serve_node`], in other runtimes. The current one only watches the listening sockets.
+///
+/// # Errors
+/// As [`serve_node`].
+pub fn serve_node_in(
+    runtimes: Runtimes,
+    config: Config,
+    node: LocalServer,
+    shutdown: BoxFuture<()>,
+) -> io::Result<Serving> {
     let limits = limits_of(&config);
-    open(config, limits, node, shutdown)
+    open(runtimes, config, limits, node, shutdown)
 }
 
 /// Returns the number of descriptors that a port may take besides those of [`Config::connections`].
@@ -139,14 +168,14 @@ fn limits_of(config: &Config) -> Limits {
     Limits { connections: config.connections, memory: config.memory.max(MEMORY_MIN) }
 }
 
-/// As [`serve_node`], with any limits.
+/// As [`serve_node_in`], with any limits.
 pub(crate) fn open(
+    runtimes: Runtimes,
     mut config: Config,
     limits: Limits,
     node: LocalServer,
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
-    let tokio = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
     let (mut clients, mut monitoring) = (Sockets::default(), Sockets::default());
     config.addresses = config.all_addresses();
     for address in &mut config.addresses {
@@ -158,7 +187,7 @@ pub(crate) fn open(
         sockets.listen_unix(address)?;
     }
     let monitoring = (!monitoring.is_empty()).then_some(monitoring);
-    start(system::runtime(tokio), config, limits, node, Listeners { clients, monitoring }, shutdown)
+    start(runtimes, config, limits, node, Listeners { clients, monitoring }, shutdown)
 }
 
 /// Sources of the connections of a port.
@@ -169,7 +198,7 @@ struct Listeners<L> {
 
 /// Serves the connections of `listeners`, whose addresses are those in `config`.
 fn start(
-    runtime: Runtime,
+    Runtimes { connections: starter, work: runtime }: Runtimes,
     config: Config,
     limits: Limits,
     node: LocalServer,
@@ -232,6 +261,7 @@ fn start(
     let router = Arc::new(Router::new(Arc::clone(&gateway)));
     let connections = |budget: Budget, slots_max| Connections {
         runtime: runtime.clone(),
+        starter: starter.clone(),
         sockets: SocketMemory::new(budget.clone()),
         budget,
         node: gateway.node.clone(),
@@ -302,6 +332,8 @@ trait Listener: Send + 'static {
 /// Server of the connections that share places and a budget.
 struct Connections {
     runtime: Runtime,
+    /// See [`Runtimes::connections`].
+    starter: Runtime,
     budget: Budget,
     sockets: SocketMemory,
     node: LocalServer,
@@ -355,7 +387,7 @@ impl Connections {
             }
             if let Some(admission) = admission {
                 let connection = Arc::clone(&connections).connection::<L>(accepted, admission);
-                connections.runtime.spawn("http connection", connection);
+                connections.starter.spawn("http connection", connections.runtime.enter(connection));
             }
         }
         drop(listener);

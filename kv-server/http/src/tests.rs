@@ -49,7 +49,7 @@ impl Port {
     fn of(node: LocalServer, limits: Limits, config: Config) -> Self {
         let (stop, stopped) = oneshot::channel();
         let shutdown = async { drop(stopped.await) };
-        let serving = open(config, limits, node.clone(), Box::pin(shutdown)).unwrap();
+        let serving = open(runtime().into(), config, limits, node.clone(), Box::pin(shutdown)).unwrap();
         Self { node, runtime: runtime(), serving, _stop: stop }
     }
 

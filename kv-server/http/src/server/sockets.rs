@@ -34,7 +34,8 @@ pub(super) struct Sockets {
 
 /// Socket of one connection.
 pub(super) struct Stream {
-    socket: TcpStream,
+    /// Not known to any tokio runtime yet. The one that serves the connection will watch it.
+    socket: std::net::TcpStream,
     /// `None` if its buffers cannot be measured, and are kept small instead.
     probe: Option<Probe>,
 }
@@ -81,12 +82,13 @@ impl Sockets {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Accepted<Stream>>> {
         for (place, (socket, access)) in self.all.iter().enumerate() {
             let accepted = match socket {
-                Socket::Tcp(listener) => listener.poll_accept(cx).map_ok(|(socket, client)| {
+                Socket::Tcp(listener) => listener.poll_accept(cx).map(|accepted| {
+                    let (socket, client) = accepted?;
                     let probe = self.diag.as_ref().and_then(|diag| probe(diag, &socket, client));
                     if let Err(error) = set_options(&socket, probe.is_some()) {
                         tracing::debug!(%error, "options of an HTTP connection not set");
                     }
-                    (Stream { socket, probe }, canonical(client))
+                    io::Result::Ok((Stream { socket: socket.into_std()?, probe }, canonical(client)))
                 }),
                 Socket::Unix(listener, _) => listener.poll_accept(cx).map(|accepted| {
                     self.unix_count = self.unix_count.wrapping_add(1);
@@ -124,6 +126,10 @@ impl Listener for Sockets {
     }
 
     async fn serve(connections: &Connections, Stream { socket, probe }: Stream, link: &Arc<Link>) {
+        let socket = match TcpStream::from_std(socket) {
+            Ok(socket) => socket,
+            Err(error) => return tracing::warn!(%error, "HTTP connection not accepted"),
+        };
         let charge = probe.map(|probe| link.socket.get_or_init(|| connections.sockets.add(probe)));
         if let Some(charge) = charge {
             // Weak, because a write that is being settled keeps its reader after the socket is closed.
@@ -149,8 +155,8 @@ fn probe(diag: &Arc<SocketDiag>, socket: &TcpStream, client: SocketAddr) -> Opti
 }
 
 /// Changes the type of a stream. Both are read and written alike, and another type would compile the whole server again.
-fn as_tcp(stream: UnixStream) -> io::Result<TcpStream> {
-    TcpStream::from_std(OwnedFd::from(stream.into_std()?).into())
+fn as_tcp(stream: UnixStream) -> io::Result<std::net::TcpStream> {
+    Ok(OwnedFd::from(stream.into_std()?).into())
 }
 
 /// Binds a socket. `[::]` includes IPv4, whatever the default of the system is.

@@ -27,7 +27,14 @@ pub fn serve_streams<T: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
     shutdown: BoxFuture<()>,
 ) -> io::Result<Serving> {
     let limits = limits_of(&config);
-    start(runtime, config, limits, node, Listeners { clients: connections, monitoring: None }, shutdown)
+    start(
+        runtime.into(),
+        config,
+        limits,
+        node,
+        Listeners { clients: connections, monitoring: None },
+        shutdown,
+    )
 }
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + 'static> Listener for UnboundedReceiver<(T, SocketAddr)> {

@@ -113,7 +113,8 @@ async fn a_bad_configuration_is_refused_at_once() {
         let mut config = Config::new((Ipv4Addr::LOCALHOST, 0).into());
         change(&mut config);
         let node = port.node.clone();
-        open(config, Limits::default(), node, Box::pin(std::future::pending())).unwrap_err()
+        open(port.runtime.clone().into(), config, Limits::default(), node, Box::pin(std::future::pending()))
+            .unwrap_err()
     };
     let address = port.serving.address();
     let taken = start(&|config| config.listen = address);

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::{Client, SystemNames};
+use kv_http::Runtimes;
 use kv_http::{Address, UnixAddress};
 use kv_server::server::{LocalServer, Process, Server};
 use kv_server_cluster::data_dir::real::usage;
@@ -25,6 +26,7 @@ use tokio::sync::oneshot;
 use super::descriptors;
 use crate::config::http::{HttpConfig, has_credentials};
 use crate::process::exit::Exit;
+use crate::process::workers::Workers;
 
 /// Time limit for closing the port. Open requests have 2 s to end.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -45,11 +47,10 @@ pub(crate) struct HttpPort {
 }
 
 impl HttpPort {
-    /// Opens the port, and serves it in `runtime`. `data` is the folder of the node, `listen` the address on
+    /// Opens the port, and serves it on the `workers`. `data` is the folder of the node, `listen` the address on
     /// which it listens, and `memory` the number of bytes that it may use.
-    /// The tokio runtime below `runtime` must be entered.
     pub(crate) fn open(
-        runtime: Runtime,
+        workers: &Workers,
         config: HttpConfig,
         data: PathBuf,
         listen: SocketAddr,
@@ -57,10 +58,12 @@ impl HttpPort {
         memory: Option<u64>,
         has_peer_port: bool,
     ) -> Result<Self, Exit> {
+        let _entered = workers.enter();
+        let runtime = workers.nearby();
         let HttpConfig { port: mut config, tls: files, client_ca, .. } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
         let (close, closing) = oneshot::channel();
-        config.connections = descriptors::for_connections(&config, has_peer_port);
+        config.connections = descriptors::for_connections(&config, has_peer_port, workers.count());
         if let Some(memory) = memory {
             config.memory = kv_server::memory::http_share(memory);
         }
@@ -72,7 +75,9 @@ impl HttpPort {
         let tls = config.tls.clone();
         let unix_addresses = config.unix_addresses.clone();
         let is_guarded = has_credentials(&config);
-        let serving = kv_http::serve_node(config, node.clone(), Box::pin(async { drop(closing.await) }));
+        let runtimes = Runtimes { work: runtime.clone(), connections: workers.in_turn() };
+        let serving =
+            kv_http::serve_node_in(runtimes, config, node.clone(), Box::pin(async { drop(closing.await) }));
         let serving = serving.map_err(Exit::Http)?;
         if let (Some(files), Some(tls), Some(served)) = (files, tls, serving.certificate()) {
             files.follow(&runtime, tls, served).map_err(failed)?;

@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 
 use super::advice::Console;
 use super::audit_file::AuditFile;
+use super::descriptors;
 use super::etcd_member::EtcdMember;
 use super::http::HttpPort;
 use super::peer_port::{PeerPort, PeerSettings, Peers};
@@ -32,7 +33,8 @@ use crate::config::{RunArgs, RunConfig};
 use crate::process::exit::Exit;
 use crate::process::signals::Signals;
 use crate::process::temporary::Temporary;
-use crate::process::{allocator, notify, output, owner, runtime, workers};
+use crate::process::workers::Workers;
+use crate::process::{allocator, notify, output, owner, runtime};
 
 /// Time limit of a graceful stop, in which the node transfers leadership and answers open requests. Container
 /// systems allow ten seconds.
@@ -98,17 +100,18 @@ fn prepare_folder(config: &RunConfig, plan: Plan) -> Result<Standing, Exit> {
 pub(crate) fn serve(mut config: RunConfig, plan: Plan, mut launch: Launch) -> Result<(), Exit> {
     let standing = prepare_folder(&config, plan)?;
     let no_runtime = |error| Exit::Fatal(format!("no tokio runtime: {error}"));
-    let (worker_threads, workers) = workers::start(config.threads).map_err(no_runtime)?;
+    let worker_count = descriptors::affordable_workers(config.threads);
+    let worker_threads = Workers::start(worker_count, WORKERS_END_TIME_MAX).map_err(no_runtime)?;
+    let workers = worker_threads.nearby();
     let peer_port = launch.peer_port.take().map(|settings| {
         let _entered = worker_threads.enter();
         PeerPort::open(workers.clone(), settings, &mut config.server.security)
     });
     let peer_port = peer_port.transpose()?;
     let open = |http| {
-        let _entered = worker_threads.enter();
         let security = config.server.security.clone();
         HttpPort::open(
-            workers.clone(),
+            &worker_threads,
             http,
             config.data.clone(),
             config.listen,
@@ -132,7 +135,7 @@ pub(crate) fn serve(mut config: RunConfig, plan: Plan, mut launch: Launch) -> Re
     )));
 
     // The workers end first, because their requests use the node's timers.
-    worker_threads.shutdown_timeout(WORKERS_END_TIME_MAX);
+    drop(worker_threads);
     // A name lookup may still block one of the threads; its result is no longer needed.
     tokio.shutdown_background();
     ended
