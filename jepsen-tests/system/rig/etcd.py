@@ -25,9 +25,10 @@ class Etcd(Nodes):
         name: str = "etcd",
         options: Mapping[str, object] | None = None,
         certificates: Certificates | None = None,
+        program: Path | None = None,
     ) -> None:
         super().__init__(rig, size, name, options, certificates)
-        self.program = tools.etcd()
+        self.program = program or tools.etcd()
         # The id of a new cluster is made of this and the peer addresses.
         self.token = "first"
 
