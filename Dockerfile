@@ -1,4 +1,4 @@
-# Two targets make the same image FROM scratch: one static program that is kv-server and kv-client, and empty folders for data and keys.
+# Two targets make the same image FROM scratch: one static program that is kv-server and kv-client, and empty folders for data, keys and /tmp.
 #   runtime   (default) builds the programs in a container
 #   prebuilt  takes the programs that `.ci/static` built outside, and needs no registry:
 #             KV_BUILD_TARGET=prebuilt docker compose up -d --build
@@ -22,7 +22,8 @@ COPY LICENSE-MIT target/docker/bi[n] target/docker/etc[d] /
 ENV PATH=/usr/local/bin:/
 CMD ["etcd"]
 
-FROM rust:1.100-bookworm AS sources
+# The stored profile fits only this patch release of the compiler (CONTRIBUTING.md).
+FROM rust:1.100.1-bookworm AS sources
 LABEL stage=kv-build
 WORKDIR /src
 COPY Cargo.toml Cargo.lock LICENSE-MIT ./
@@ -35,7 +36,7 @@ COPY kv-server kv-server
 COPY jepsen-tests jepsen-tests
 RUN .ci/skeleton /skeleton
 
-FROM rust:1.100-bookworm AS build
+FROM rust:1.100.1-bookworm AS build
 LABEL stage=kv-build
 WORKDIR /src
 # The Cargo profile. docker-compose.yml chooses `quick`, which builds sooner. It runs slower, unless the stored profile fits (x86-64).
