@@ -9,7 +9,7 @@ use rpc_core_calls::rpc::codec::{self, CodecError};
 use rpc_core_runtime::{BoxFuture, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Mutex, Notify, oneshot, watch};
+use tokio::sync::{Mutex, Notify, oneshot};
 
 use crate::crdt::Crdt;
 
@@ -97,9 +97,27 @@ pub(super) struct LocalCopy<T> {
     /// Locked during a save.
     storage: Mutex<Box<dyn Storage>>,
     /// The version that the program and other nodes see.
-    pub(super) saved: watch::Sender<Arc<Version<T>>>,
+    saved: parking_lot::Mutex<Arc<Version<T>>>,
+    /// Signals another such version.
+    changed: Notify,
     /// Starts a round soon.
     nudge: Arc<Notify>,
+}
+
+impl<T> LocalCopy<T> {
+    pub(super) fn saved(&self) -> Arc<Version<T>> {
+        Arc::clone(&self.saved.lock())
+    }
+
+    pub(super) async fn wait_for(&self, mut condition: impl FnMut(&T) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if condition(&self.saved().value) {
+                return;
+            }
+            changed.await;
+        }
+    }
 }
 
 impl<T: Shareable> LocalCopy<T> {
@@ -120,7 +138,8 @@ impl<T: Shareable> LocalCopy<T> {
             runtime,
             draft: Arc::new(Mutex::new(Arc::clone(&first))),
             storage: Mutex::new(storage),
-            saved: watch::Sender::new(first),
+            saved: parking_lot::Mutex::new(first),
+            changed: Notify::new(),
             nudge,
         })
     }
@@ -167,10 +186,11 @@ impl<T: Shareable> LocalCopy<T> {
             on_thread(&self.runtime, move || Ok((change(&mut draft)?, draft.number))).await?;
 
         let storage = self.storage.lock().await;
-        if self.saved.borrow().number < number {
+        if self.saved().number < number {
             let latest = Arc::clone(&*self.draft.lock().await);
             storage.save(&self.name, latest.encoded.bytes.clone()).await.map_err(ShareError::Unknown)?;
-            self.saved.send_replace(latest);
+            *self.saved.lock() = latest;
+            self.changed.notify_waiters();
             self.nudge.notify_one();
         }
         Ok(result)

@@ -48,13 +48,12 @@ pub struct Shared<T> {
 impl<T: Shareable> Shared<T> {
     /// Returns the value as this node knows it.
     pub fn get(&self) -> T {
-        self.copy.saved.borrow().value.clone()
+        self.copy.saved().value.clone()
     }
 
     /// Waits until `condition` holds for the value.
-    pub async fn wait_for(&self, mut condition: impl FnMut(&T) -> bool) {
-        let mut saved = self.copy.saved.subscribe();
-        saved.wait_for(|version| condition(&version.value)).await.expect("`self` has the sender");
+    pub async fn wait_for(&self, condition: impl FnMut(&T) -> bool) {
+        self.copy.wait_for(condition).await;
     }
 
     /// Changes the value, returns when that is durable, and passes it on soon. `change` runs on another thread, and gets the
@@ -81,7 +80,7 @@ impl<T> Clone for Shared<T> {
 
 impl<T: fmt::Debug> fmt::Debug for Shared<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Shared").field(&self.copy.saved.borrow().value).finish()
+        f.debug_tuple("Shared").field(&self.copy.saved().value).finish()
     }
 }
 
@@ -112,7 +111,7 @@ trait AnyCopy: Send + Sync {
 
 impl<T: Shareable> AnyCopy for LocalCopy<T> {
     fn encoded(&self) -> Encoded {
-        self.saved.borrow().encoded.clone()
+        self.saved().encoded.clone()
     }
 
     fn merge_bytes(self: Arc<Self>, other: Bytes) -> BoxFuture<Result<(), ShareError>> {

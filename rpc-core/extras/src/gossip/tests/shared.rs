@@ -178,7 +178,7 @@ fn a_merge_beyond_the_limit_loses_nothing_and_succeeds_after_a_removal() {
         assert!(matches!(copy.merge(copy_of(2)).await, Err(ShareError::TooLarge { .. })));
         assert!(copy.update(move |set| set.remove(&large(1))).await.unwrap());
         copy.merge(copy_of(2)).await.unwrap();
-        assert!(copy.saved.borrow().value.iter().eq(&[large(2)]));
+        assert!(copy.saved().value.iter().eq(&[large(2)]));
     }));
 }
 
