@@ -218,19 +218,20 @@ mod tests {
         saturation.measure(later + second, || second * percent / 100);
     }
 
-    #[tokio::test]
-    async fn a_task_stays_with_its_worker_unless_that_is_saturated_and_another_is_not() {
+    #[test]
+    fn a_task_stays_with_its_worker_unless_that_is_saturated_and_another_is_not() {
+        let caller = Builder::new_current_thread().build().unwrap();
         for (percents, expected) in
             [([0, 0, 0], &[0][..]), ([90, 0, 0], &[1, 2]), ([90, 90, 0], &[2]), ([90; 3], &[0])]
         {
             let workers = Workers::start(NonZeroUsize::new(3).unwrap(), HOUR).unwrap();
-            assert_eq!(places(&workers.in_turn()).await.len(), 3);
+            assert_eq!(caller.block_on(places(&workers.in_turn())).len(), 3);
             for (index, percent) in percents.into_iter().enumerate() {
                 set_load(&workers.pool, index, percent);
             }
             let nearby = workers.nearby();
             let found = workers.pool.workers[0].tokio.spawn(async move { places(&nearby).await });
-            assert!(found.await.unwrap().iter().eq(expected), "{percents:?}");
+            assert!(caller.block_on(found).unwrap().iter().eq(expected), "{percents:?}");
         }
     }
 
