@@ -134,7 +134,7 @@ fn concurrent_updates_share_their_saves() {
         copy.get().value()
     }));
     let save_count = disk.0.lock().save_count;
-    assert!(sum == 200 && save_count <= 20, "{sum} in {save_count} saves");
+    assert!(sum == 200 && (10..=20).contains(&save_count), "{sum} in {save_count} saves");
 }
 
 #[test]
