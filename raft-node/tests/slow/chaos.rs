@@ -14,6 +14,8 @@ fn after_random_faults_every_write_is_accounted_for() {
     let mut unknown_count = 0;
     for_seeds(sweep::cases(1_000..1_020), |seed| {
         let mut cluster = start(seed, 3);
+        // Some seeds draw long faults, and need more time for one of each kind.
+        cluster.duration *= sweep::pick(1, 2);
         let report = cluster.run(async |node, operation| {
             // Each command has its own key, so that one that ended with its node can be told from the others.
             let key = operation.number().to_string();
