@@ -3,6 +3,7 @@
 //! The port runs on the workers of the node, so that its work cannot delay consensus. It answers as soon as
 //! the process runs, with errors while the node cannot serve.
 
+mod connections;
 mod metrics;
 
 use std::io;
@@ -12,8 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv_client::{Client, SystemNames};
-use kv_http::Runtimes;
-use kv_http::{Address, UnixAddress};
+use kv_http::{Address, Runtimes, UnixAddress};
 use kv_server::server::{LocalServer, Process, Server};
 use kv_server_cluster::data_dir::real::usage;
 use rpc_core::driver::udp::UdpSocket;
@@ -23,7 +23,6 @@ use rpc_core::runtime::Runtime;
 use rpc_core::security::Security;
 use tokio::sync::oneshot;
 
-use super::descriptors;
 use crate::config::http::{HttpConfig, has_credentials};
 use crate::process::exit::Exit;
 use crate::process::workers::Workers;
@@ -63,7 +62,7 @@ impl HttpPort {
         let HttpConfig { port: mut config, tls: files, client_ca, .. } = config;
         let failed = |error: io::Error| Exit::Fatal(format!("the HTTP port cannot be served: {error}"));
         let (close, closing) = oneshot::channel();
-        config.connections = descriptors::for_connections(&config, has_peer_port, workers.count());
+        config.connections = connections::count_max(&config, has_peer_port, workers.count());
         if let Some(memory) = memory {
             config.memory = kv_server::memory::http_share(memory);
         }

@@ -69,6 +69,7 @@ impl Workers {
         })
     }
 
+    #[cfg(feature = "http")]
     pub(crate) fn count(&self) -> usize {
         self.pool.workers.len()
     }
@@ -79,6 +80,7 @@ impl Workers {
     }
 
     /// Returns the runtime whose tasks go to the workers in turn.
+    #[cfg(any(test, feature = "http"))]
     pub(crate) fn in_turn(&self) -> Runtime {
         Runtime::new(Arc::new(Spawner { pool: Arc::clone(&self.pool), place: Pool::in_turn }))
     }

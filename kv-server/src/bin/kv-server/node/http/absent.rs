@@ -9,13 +9,14 @@ use rpc_core::security::Security;
 
 use crate::config::http::HttpConfig;
 use crate::process::exit::Exit;
+use crate::process::workers::Workers;
 
 /// Port that cannot exist.
 pub(crate) enum HttpPort {}
 
 impl HttpPort {
     pub(crate) fn open(
-        _: Runtime,
+        _: &Workers,
         config: HttpConfig,
         _: PathBuf,
         _: SocketAddr,
