@@ -234,6 +234,8 @@ async fn import_makes_a_prefix_equal_to_its_input() {
     real.run_with(&["import", "--delete", "--prefix", "app/"], file).await.says(0, "");
     assert_eq!(real.table.keys(), ["app/new", "app/same", "app/worker", "apple"]);
     assert!(real.table.lock().keyspace.present[&b"app/same"[..]].modified < before);
+    real.run_with(&["import", "--delete", "--whole-store"], file).await.says(2, "without --delete first");
+    real.run_with(&["import"], file).await.says(0, "");
     real.run_with(&["import", "--delete", "--whole-store"], file).await.says(0, "");
     assert_eq!(real.table.keys(), ["app/worker", "new", "same"]);
 }
@@ -436,7 +438,10 @@ async fn an_input_without_data_deletes_nothing() {
     set(&real, "app/port", Some(b"80"), None);
     set(&real, "app/report.last-run", Some(b"2027-01-01T00:00:00.000Z"), None);
     let sync = ["import", "--prefix", "app/", "--delete", "--leased", "skip"];
-    real.run_with(&sync, "{\"message\":\"Not Found\"}\n").await.says(2, "looks like an error message");
+    for error in ["{\"message\":\"Not Found\"}\n", "{\"detail\":\"Not Found\"}\n", "error=refused\nport=0\n"]
+    {
+        real.run_with(&sync, error).await.says(2, "may be an error message");
+    }
     real.run_with(&sync, "{\"key\":\"a\",\"value\":\"1\",\"lease\":\"1f\"}\n")
         .await
         .says(2, "because of a lease");

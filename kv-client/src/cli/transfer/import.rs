@@ -171,10 +171,10 @@ impl Import {
         let counts =
             Counts { keys, leased: keys - content.pairs.len(), delete: deletes.len(), ..Counts::default() };
         let found = compare(&content.pairs, context).await.map_err(refused)?;
-        if !deletes.is_empty() && is_error_message(&self.prefix(), &content.pairs, &found) {
+        if !deletes.is_empty() && may_be_error_message(format, &found) {
             return Err(Exit::Usage.because(format_args!(
-                "nothing was written: {} looks like an error message, and shares no key with the store. If it is \
-                 data, import it without --delete first",
+                "nothing was written: {} would leave no key as it is, so it may be an error message. If it is \
+                 data, import it without --delete first, and then with it",
                 self.name()
             )));
         }
@@ -380,13 +380,11 @@ fn read_bytes(file: &File, budget: &mut Budget) -> anyhow::Result<Vec<u8>> {
     }
 }
 
-/// Returns whether an input says that it is an error, as the answer of a web service does, and has none of the present keys.
-fn is_error_message(prefix: &[u8], pairs: &[Pair], found: &[Found]) -> bool {
-    let is_about_error = |pair: &Pair| {
-        let name = pair.key[prefix.len()..].split(|byte| *byte == b'/').next().unwrap_or_default();
-        ["error", "errors", "message"].iter().any(|word| name.eq_ignore_ascii_case(word.as_bytes()))
-    };
-    found.iter().all(|found| *found == Found::Missing) && pairs.iter().any(is_about_error)
+/// Returns whether an input confirms none of the present keys, and has a format that the error of a web service can have too.
+fn may_be_error_message(format: FileFormat, found: &[Found]) -> bool {
+    use FileFormat::{Env, Json, Properties, Toml, Yaml};
+    let is_new = |found: &Found| matches!(found, Found::Missing | Found::Present { is_same: false, .. });
+    matches!(format, Json | Yaml | Toml | Properties | Env) && found.iter().all(is_new)
 }
 
 /// Returns the state of each key in the cluster. The pairs must be in ascending order.
