@@ -6,6 +6,7 @@
 //! by a second signal.
 //!
 //! Modules, each of which uses only earlier ones:
+//! - `platform`: what differs between operating systems
 //! - `credentials`: files with keys, tokens and certificates
 //! - `config`: flags, variables and TOML become one value
 //! - `process`: threads, signals, the log and exit codes
@@ -24,6 +25,7 @@ mod config;
 mod credentials;
 mod guesses;
 mod node;
+mod platform;
 mod process;
 #[cfg(all(test, feature = "http"))]
 mod reference;

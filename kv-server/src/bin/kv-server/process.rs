@@ -14,7 +14,6 @@ mod json_log;
 pub(crate) mod notify;
 pub(crate) mod output;
 pub(crate) mod owner;
-pub(crate) mod platform;
 pub(crate) mod runtime;
 pub(crate) mod signals;
 pub(crate) mod temporary;

@@ -21,8 +21,8 @@ use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
 use self::repeats::{Folded, Repeats};
+use crate::platform::sync_unless_stream;
 use crate::process::exit::Exit;
-use crate::process::platform::sync_unless_stream;
 
 /// Open file.
 pub(crate) struct AuditFile {

@@ -2,7 +2,7 @@
 
 use std::os::unix::net::UnixDatagram;
 
-use super::platform::socket_address;
+use crate::platform::socket_address;
 
 /// Reports that the start is complete.
 pub(crate) fn ready() {

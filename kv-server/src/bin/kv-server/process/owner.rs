@@ -17,7 +17,7 @@ use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::io::Errno;
 use rustix::process::{geteuid, getgid, getuid};
 
-use super::platform::{take_ids, write_only_as_owner};
+use crate::platform::{take_ids, write_only_as_owner};
 
 /// Acts as the owner of the data folder from now on, if this process is root's. For a folder that does not exist, that is
 /// the owner of the nearest one above it.

@@ -11,8 +11,8 @@ use raft_node::disk::real::Original;
 use rpc_core::runtime::Runtime;
 use tempfile::TempDir;
 
+use crate::platform::path_until_removed;
 use crate::process::exit::Exit;
-use crate::process::platform::path_until_removed;
 use crate::process::runtime;
 use crate::process::signals::Signals;
 
