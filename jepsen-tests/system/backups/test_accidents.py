@@ -170,3 +170,18 @@ def test_backups_of_the_last_release_are_continued(rig: Rig, released: Path) -> 
     assert restored["snapshot_rev"] < restored["rev"], "the chain of the release goes on"
     new.options = {}
     assert new.up().kv("list").output.split() == ["new", "old"]
+
+
+@pytest.mark.namespaces
+def test_backups_may_not_vanish_with_a_container_that_keeps_its_data(rig: Rig) -> None:
+    for folder in ("container", "layer1", "layer2", "volume"):
+        (rig.folder / folder).mkdir()
+    rig.run("mount", "-t", "overlay", "-o", "lowerdir=layer1:layer2", "image", "container")
+    rig.cleanup.callback(rig.run, "umount", "container")
+    rig.run("mount", "-t", "tmpfs", "volume", "volume")
+    rig.cleanup.callback(rig.run, "umount", "volume")
+
+    check = [rig.kv_server, "run", "--check", "--id=1", "--members=1=127.0.0.1:1", "--backup-key-file", rig.keygen()]
+    rig.run(*check, "--data=volume/data", "--backup-to=container/tmp/backups", code=2, says="mount a volume")
+    rig.run(*check, "--data=volume/data", "--backup-to=volume/backups")
+    rig.run(*check, "--data=container/data", "--backup-to=container/tmp/backups")

@@ -443,7 +443,7 @@ impl RunConfig {
         }
 
         let history = HistoryConfig::new(settings)?;
-        let backup = BackupConfig::new(settings)?;
+        let backup = BackupConfig::new(settings, &data)?;
         let format_level_max = settings.format_level_max.get()?;
         Ok(Self {
             server,

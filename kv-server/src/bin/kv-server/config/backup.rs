@@ -14,6 +14,7 @@ use rpc_core::security::{KeySet, SharedKey};
 use super::settings::ConfigError;
 use super::typed::NodeSettings;
 use super::values::Location;
+use crate::platform::is_on_overlay;
 
 /// Flags that say where the backups are.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -42,8 +43,8 @@ pub(crate) struct BackupConfig {
 }
 
 impl BackupConfig {
-    /// Returns `None` without `backup_to`.
-    pub(super) fn new(settings: &NodeSettings) -> Result<Option<Self>, ConfigError> {
+    /// Returns `None` without `backup_to`. `data` is the folder of the node.
+    pub(super) fn new(settings: &NodeSettings, data: &Path) -> Result<Option<Self>, ConfigError> {
         let default = Schedule::default();
         let schedule = Schedule {
             changes: settings.backup_every.get()?.unwrap_or(default.changes),
@@ -58,6 +59,13 @@ impl BackupConfig {
             return Ok(None);
         }
         let location = BackupLocation::new(settings)?;
+        // If the data is in the container too, this is a trial.
+        if matches!(&location.address, Address::Folder(folder) if is_on_overlay(folder))
+            && !is_on_overlay(data)
+        {
+            let problem = "is in the container, so the backups would vanish with it: mount a volume there";
+            return Err(settings.backup_to.error(problem));
+        }
         let cluster_keys = settings.key_file.checked(|file| read_keys(&file))?;
         if cluster_keys.is_some_and(|keys| keys.iter().any(|key| location.keys.has(&key.id().to_string()))) {
             let problem =

@@ -7,8 +7,9 @@ use std::os::fd::AsRawFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{self, Path, PathBuf};
 
+use rustix::fs::{FsWord, statfs};
 use rustix::io::Errno;
 use rustix::process::{Gid, Uid, parent_process_death_signal, set_parent_process_death_signal};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid};
@@ -68,4 +69,12 @@ pub(crate) fn sync_unless_stream(file: &File) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         synced => synced,
     }
+}
+
+/// Returns whether a folder is on an overlay, as the files of a container are outside its volumes. It need not exist yet.
+pub(crate) fn is_on_overlay(folder: &Path) -> bool {
+    const OVERLAYFS_SUPER_MAGIC: FsWord = 0x794c_7630;
+    let folder = path::absolute(folder).unwrap_or_default();
+    let file_system = folder.ancestors().find_map(|folder| statfs(folder).ok());
+    file_system.is_some_and(|file_system| file_system.f_type == OVERLAYFS_SUPER_MAGIC)
 }

@@ -5,7 +5,7 @@ use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(crate) fn write_only_as_owner() -> io::Result<()> {
     Ok(())
@@ -31,4 +31,8 @@ pub(crate) fn path_until_removed(_folder: &File) -> Option<PathBuf> {
 /// The error for a stream differs between systems, so the type of the file decides.
 pub(crate) fn sync_unless_stream(file: &File) -> io::Result<()> {
     if file.metadata()?.is_file() { file.sync_data() } else { Ok(()) }
+}
+
+pub(crate) fn is_on_overlay(_folder: &Path) -> bool {
+    false
 }
