@@ -128,7 +128,7 @@ pub fn serve_node(config: Config, node: LocalServer, shutdown: BoxFuture<()>) ->
 /// Runtimes of a port. They have the same clock, and run their tasks in tokio runtimes with timers and I/O.
 #[derive(Clone, Debug)]
 pub struct Runtimes {
-    /// Starts the task of each connection.
+    /// Starts the task of each connection. It may move that task between tokio runtimes.
     pub connections: Runtime,
     /// For all other work, including the requests of a connection.
     pub work: Runtime,

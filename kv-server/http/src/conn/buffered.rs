@@ -10,6 +10,7 @@ use rpc_core::runtime::{BoxFuture, Runtime};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::runtime::{Handle, Id};
 
 use crate::memory::sockets::SocketCharge;
 
@@ -20,6 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Connection whose writes wait while the sockets take too much memory.
 pub(crate) struct Buffered {
     stream: TcpStream,
+    /// The tokio runtime that has last read the stream.
+    reader: Id,
     /// `None` if the kernel does not report the buffers of this socket.
     charge: Option<Arc<SocketCharge>>,
     runtime: Runtime,
@@ -34,12 +37,28 @@ impl Buffered {
     pub(crate) fn new(stream: TcpStream, charge: Option<Arc<SocketCharge>>, runtime: Runtime) -> Self {
         Self {
             stream,
+            reader: Handle::current().id(),
             charge,
             runtime,
             pause: None,
             next_pause: PAUSE_MIN,
             is_blocked: false,
             is_shut_down: false,
+        }
+    }
+
+    /// Lets this tokio runtime watch the socket, if the task has come from another one. If that fails, the other one goes on
+    /// watching it.
+    fn follow_task(&mut self, cx: &Context<'_>) {
+        let current = Handle::current().id();
+        if std::mem::replace(&mut self.reader, current) == current {
+            return;
+        }
+        let copy = SockRef::from(&self.stream).try_clone().and_then(|copy| TcpStream::from_std(copy.into()));
+        if let Ok(copy) = copy {
+            self.stream = copy;
+            // A write may have been waiting for the old stream.
+            cx.waker().wake_by_ref();
         }
     }
 
@@ -78,6 +97,7 @@ impl AsyncRead for Buffered {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.follow_task(cx);
         let start = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if let Some(charge) = &self.charge {
@@ -138,5 +158,30 @@ impl Drop for Buffered {
         if self.is_blocked || self.charge.as_ref().is_some_and(|charge| charge.is_needed()) {
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use rpc_core::sim::World;
+    use tokio::io::AsyncReadExt;
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_has_moved_no_longer_needs_its_first_runtime() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_io().build().unwrap());
+        let mut connection = first.block_on(async {
+            let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            Buffered::new(stream, None, World::new(1).observer())
+        });
+        drop(first);
+
+        listener.accept().unwrap().0.write_all(&[7]).unwrap();
+        assert_eq!(second.block_on(connection.read_u8()).unwrap(), 7);
     }
 }

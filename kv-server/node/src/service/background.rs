@@ -17,7 +17,7 @@ use crate::replica::quotas::{PrefixQuota, QuotaUse};
 const COUNT_PAUSE: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Starts the tasks that `config` needs. They run on the workers, because they may wait for the disk.
+    /// Starts the tasks that `config` needs. They run on the workers, so that they cannot delay consensus.
     pub fn spawn_tasks(self: &Arc<Self>, config: ServiceConfig, node: &Node<KvMachine>, peer: &Peer) {
         if let Some(shares) = config.memory {
             let runtime = &self.workers;

@@ -14,7 +14,11 @@ const LIMIT_WANTED: u64 = CONNECTIONS_MAX + 1_024;
 /// Returns the `wanted` number of workers, or fewer if they would take more than a quarter of the descriptors.
 pub(super) fn affordable_workers(wanted: NonZeroUsize) -> NonZeroUsize {
     let affordable = NonZeroUsize::new((raise_limit() / 4 / workers::DESCRIPTOR_COUNT) as usize);
-    wanted.min(affordable.unwrap_or(NonZeroUsize::MIN))
+    let count = wanted.min(affordable.unwrap_or(NonZeroUsize::MIN));
+    if count < wanted {
+        tracing::warn!(threads = count, wanted, "fewer threads, because `ulimit -n` is low");
+    }
+    count
 }
 
 /// Returns the number of files that the process may open. It is usually 1,024 until the process asks for more.

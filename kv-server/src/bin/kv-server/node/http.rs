@@ -74,7 +74,7 @@ impl HttpPort {
         let tls = config.tls.clone();
         let unix_addresses = config.unix_addresses.clone();
         let is_guarded = has_credentials(&config);
-        let runtimes = Runtimes { work: runtime.clone(), connections: workers.in_turn() };
+        let runtimes = Runtimes { work: runtime.clone(), connections: workers.moving() };
         let serving =
             kv_http::serve_node_in(runtimes, config, node.clone(), Box::pin(async { drop(closing.await) }));
         let serving = serving.map_err(Exit::Http)?;

@@ -1,22 +1,27 @@
 //! Threads that serve the requests of clients.
 //!
-//! Each worker has its own tokio runtime, and a task stays on the worker on which it was started. So a connection and its
-//! requests share one thread, and wake each other without system calls. Only a worker that is saturated passes new tasks on.
+//! Each worker has its own tokio runtime. A connection and its requests share one worker, and wake each other without system
+//! calls. While one processor is enough, all connections share the first worker, which then wakes once for many requests.
+//! Otherwise they spread over all workers, and a worker that is still saturated passes new requests on.
 
 #![expect(clippy::disallowed_methods, reason = "this is a driver that hands time and tasks out")]
 
 mod saturation;
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
+use std::task::Poll;
 use std::time::Duration;
 use std::{io, thread};
 
+use futures_util::FutureExt;
+use futures_util::future::abortable;
+use nix::time::ClockId;
 use rpc_core::driver::system;
 use rpc_core::runtime::{Abort, Backend, BootTime, BoxFuture, Instant, Runtime};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Builder, EnterGuard, Handle};
 use tokio::sync::SetOnce;
 
@@ -26,6 +31,10 @@ use self::saturation::Saturation;
 pub(crate) const DESCRIPTOR_COUNT: u64 = 4;
 /// Number of polls after which a busy worker turns to its sockets and timers, and to the tasks that have yielded to form a batch.
 const SWEEP_POLL_COUNT: u32 = 512;
+/// Time for which a saturated worker passes requests on.
+const PASSING_TIME: Duration = Duration::from_millis(100);
+/// Time for which connections stay spread. It is longer, because moving one takes system calls.
+const SPREAD_TIME: Duration = Duration::from_secs(1);
 
 thread_local! {
     /// Index of the worker that this thread is. A process has one set of workers.
@@ -50,8 +59,9 @@ impl Workers {
         for index in 0..count.get() {
             let tokio =
                 Builder::new_current_thread().enable_all().event_interval(SWEEP_POLL_COUNT).build()?;
-            workers.push(Worker { tokio: tokio.handle().clone(), saturation: Saturation::default() });
-            let (stop, has_stopped) = (Arc::clone(&stop), has_stopped.clone());
+            workers.push(Worker { tokio: tokio.handle().clone(), saturation: Saturation::new(PASSING_TIME) });
+            let stop = Arc::clone(&stop);
+            let has_stopped = has_stopped.clone();
             thread::Builder::new().name("worker".to_owned()).spawn(move || {
                 OWN_INDEX.set(Some(index));
                 tokio.block_on(stop.wait());
@@ -61,12 +71,9 @@ impl Workers {
         let system = system::runtime(workers[0].tokio.clone());
         let elapsed = Duration::from_nanos(system.now().as_nanos());
         let origin = std::time::Instant::now() - elapsed;
-        Ok(Self {
-            pool: Arc::new(Pool { workers, turn: AtomicUsize::new(0), system, origin }),
-            stop,
-            stopped,
-            end_time_max,
-        })
+        let saturation = Saturation::new(SPREAD_TIME);
+        let pool = Arc::new(Pool { workers, saturation, turn: AtomicUsize::new(0), system, origin });
+        Ok(Self { pool, stop, stopped, end_time_max })
     }
 
     #[cfg(feature = "http")]
@@ -76,13 +83,16 @@ impl Workers {
 
     /// Returns the runtime whose tasks stay with the worker that starts them.
     pub(crate) fn nearby(&self) -> Runtime {
-        Runtime::new(Arc::new(Spawner { pool: Arc::clone(&self.pool), place: Pool::nearby }))
+        Runtime::new(Arc::new(Spawner { pool: Arc::clone(&self.pool), start: Pool::start_nearby }))
     }
 
-    /// Returns the runtime whose tasks go to the workers in turn.
-    #[cfg(any(test, feature = "http"))]
-    pub(crate) fn in_turn(&self) -> Runtime {
-        Runtime::new(Arc::new(Spawner { pool: Arc::clone(&self.pool), place: Pool::in_turn }))
+    /// Returns the runtime for connections, whose tasks move between the workers with the load.
+    #[cfg_attr(
+        not(any(test, feature = "http")),
+        expect(dead_code, reason = "only the HTTP port has connections")
+    )]
+    pub(crate) fn moving(&self) -> Runtime {
+        Runtime::new(Arc::new(Spawner { pool: Arc::clone(&self.pool), start: Pool::start_moving }))
     }
 
     /// Lets the first worker watch the sockets that this thread opens meanwhile.
@@ -115,6 +125,8 @@ struct Worker {
 
 struct Pool {
     workers: Vec<Worker>,
+    /// Load of all workers together. Connections are spread while it holds.
+    saturation: Saturation,
     /// Number of tasks that were given to the workers in turn.
     turn: AtomicUsize,
     /// Clocks, random numbers and further threads.
@@ -128,28 +140,69 @@ impl Pool {
         OWN_INDEX.get().map(|index| &self.workers[index])
     }
 
-    fn nearby(&self) -> &Worker {
-        let Some(own) = self.own() else { return self.in_turn() };
-        if own.saturation.measure(self.system.now(), thread_cpu_time) { self.in_turn() } else { own }
+    fn next_index(&self) -> usize {
+        self.turn.fetch_add(1, Ordering::Relaxed) % self.workers.len()
     }
 
-    /// Returns the next worker that is not saturated. If all are, passing a task on would only add work.
-    fn in_turn(&self) -> &Worker {
-        let next = || &self.workers[self.turn.fetch_add(1, Ordering::Relaxed) % self.workers.len()];
+    /// Starts a task on this worker, or else on the next one that is not saturated.
+    fn start_nearby(self: &Arc<Self>, task: BoxFuture<()>) -> Abort {
         let now = self.system.now();
-        let mut round = std::iter::repeat_with(next).take(self.workers.len());
-        round.find(|worker| !worker.saturation.holds(now)).or_else(|| self.own()).unwrap_or_else(next)
+        let has_room = |worker: &&Worker| !worker.saturation.holds(now);
+        let in_turn = (0..self.workers.len()).map(|_| &self.workers[self.next_index()]);
+        let with_room = self.own().into_iter().chain(in_turn).find(has_room);
+        // If all are saturated, passing a task on would only add work.
+        let worker = with_room.or(self.own()).unwrap_or(&self.workers[0]);
+        let abort = worker.tokio.spawn(task).abort_handle();
+        Box::new(move || abort.abort())
+    }
+
+    fn start_moving(self: &Arc<Self>, task: BoxFuture<()>) -> Abort {
+        let (task, abort) = abortable(task);
+        let home = self.next_index();
+        self.move_to(self.place(home, self.system.now()), home, Box::pin(task.map(drop)));
+        Box::new(move || abort.abort())
+    }
+
+    /// Returns the index of the worker for a moving task. `home` is its worker while such tasks are spread.
+    fn place(&self, home: usize, now: Instant) -> usize {
+        if self.saturation.holds(now) { home } else { 0 }
+    }
+
+    /// Runs a task on the worker `here`, until it ends or belongs to another worker.
+    fn move_to(self: &Arc<Self>, here: usize, home: usize, mut task: BoxFuture<()>) {
+        let pool = Arc::clone(self);
+        self.workers[here].tokio.spawn(async move {
+            let next = poll_fn(|cx| {
+                let now = pool.system.now();
+                pool.measure(&pool.workers[here], now);
+                match pool.place(home, now) {
+                    place if place == here => task.poll_unpin(cx).map(|()| None),
+                    place => Poll::Ready(Some(place)),
+                }
+            });
+            if let Some(next) = next.await {
+                pool.move_to(next, home, task);
+            }
+        });
+    }
+
+    /// Measures the load if that is due. `own` is the worker that this thread is.
+    fn measure(&self, own: &Worker, now: Instant) {
+        if own.saturation.measure(now, thread_cpu_time) {
+            let of_all = || self.workers.iter().map(|worker| worker.saturation.cpu_time()).sum();
+            self.saturation.measure(now, of_all);
+        }
     }
 }
 
 fn thread_cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    // rustix would look for the vDSO, which crashes under valgrind.
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map(Duration::from).unwrap_or_default()
 }
 
 struct Spawner {
     pool: Arc<Pool>,
-    /// Chooses the worker for a new task.
-    place: fn(&Pool) -> &Worker,
+    start: fn(&Arc<Pool>, BoxFuture<()>) -> Abort,
 }
 
 impl Backend for Spawner {
@@ -172,8 +225,7 @@ impl Backend for Spawner {
     }
 
     fn spawn(&self, _name: &'static str, task: BoxFuture<()>) -> Abort {
-        let abort = (self.place)(&self.pool).tokio.spawn(task).abort_handle();
-        Box::new(move || abort.abort())
+        (self.start)(&self.pool, task)
     }
 
     fn spawn_thread(&self, name: &'static str, task: BoxFuture<()>) {
@@ -212,12 +264,16 @@ mod tests {
         places
     }
 
-    /// Gives a worker a measurement that lasts for an hour.
-    fn set_load(pool: &Pool, index: usize, percent: u32) {
-        let (later, second) = (pool.system.now() + HOUR, Duration::from_secs(1));
-        let saturation = &pool.workers[index].saturation;
+    /// Adds a measurement that lasts for an hour.
+    fn set_load(pool: &Pool, saturation: &Saturation, percent: u32) {
+        let later = pool.system.now() + HOUR;
+        let second = Duration::from_secs(1);
         saturation.measure(later, || Duration::ZERO);
         saturation.measure(later + second, || second * percent / 100);
+    }
+
+    fn three_workers() -> Workers {
+        Workers::start(NonZeroUsize::new(3).unwrap(), HOUR).unwrap()
     }
 
     #[test]
@@ -226,10 +282,9 @@ mod tests {
         for (percents, expected) in
             [([0, 0, 0], &[0][..]), ([90, 0, 0], &[1, 2]), ([90, 90, 0], &[2]), ([90; 3], &[0])]
         {
-            let workers = Workers::start(NonZeroUsize::new(3).unwrap(), HOUR).unwrap();
-            assert_eq!(caller.block_on(places(&workers.in_turn())).len(), 3);
-            for (index, percent) in percents.into_iter().enumerate() {
-                set_load(&workers.pool, index, percent);
+            let workers = three_workers();
+            for (worker, percent) in workers.pool.workers.iter().zip(percents) {
+                set_load(&workers.pool, &worker.saturation, percent);
             }
             let nearby = workers.nearby();
             let found = workers.pool.workers[0].tokio.spawn(async move { places(&nearby).await });
@@ -237,12 +292,44 @@ mod tests {
         }
     }
 
+    /// Starts a moving task that tells its worker each time it is asked.
+    fn connection(workers: &Workers) -> impl Fn() -> usize + use<> {
+        let (ask, mut questions) = tokio::sync::mpsc::unbounded_channel::<oneshot::Sender<usize>>();
+        workers.moving().spawn("test", async move {
+            while let Some(answer) = questions.recv().await {
+                // It moves only between two polls.
+                tokio::task::yield_now().await;
+                answer.send(OWN_INDEX.get().unwrap()).unwrap();
+            }
+        });
+        move || {
+            let (answer, answered) = oneshot::channel();
+            ask.send(answer).unwrap();
+            answered.blocking_recv().unwrap()
+        }
+    }
+
+    #[test]
+    fn connections_share_a_worker_except_while_one_processor_is_not_enough() {
+        let workers = three_workers();
+        let connections = [(); 3].map(|()| connection(&workers));
+        let places = || connections.each_ref().map(|place| place());
+        set_load(&workers.pool, &workers.pool.saturation, 0);
+        assert_eq!(places(), [0, 0, 0]);
+
+        workers.pool.saturation.hold_until(workers.pool.system.now() + HOUR);
+        assert_eq!(places(), [0, 1, 2]);
+
+        workers.pool.saturation.hold_until(workers.pool.system.now());
+        assert_eq!(places(), [0, 0, 0]);
+    }
+
     #[test]
     fn their_end_drops_their_tasks() {
         let workers = Workers::start(NonZeroUsize::new(2).unwrap(), HOUR).unwrap();
         let (held, mut released) = oneshot::channel::<()>();
         let sleep = workers.nearby().sleep(HOUR);
-        workers.in_turn().spawn("test", async move {
+        workers.moving().spawn("test", async move {
             sleep.await;
             drop(held);
         });

@@ -147,7 +147,7 @@ impl Page {
         });
     }
 
-    /// Copies a key into a buffer that it shares with others. An allocation for each would take a fifth of the time of a list.
+    /// Copies a key into a buffer that it shares with others. An allocation for each would slow a list down.
     fn copy_key(&mut self, key: &[u8]) -> Bytes {
         if self.key_buffer.capacity() < key.len() {
             let size = (key.len() * self.items.len()).min(KEY_BUFFER_SIZE_MAX).max(key.len());
