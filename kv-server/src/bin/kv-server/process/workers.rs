@@ -151,7 +151,7 @@ impl Pool {
         let in_turn = (0..self.workers.len()).map(|_| &self.workers[self.next_index()]);
         let with_room = self.own().into_iter().chain(in_turn).find(has_room);
         // If all are saturated, passing a task on would only add work.
-        let worker = with_room.or(self.own()).unwrap_or(&self.workers[0]);
+        let worker = with_room.or_else(|| self.own()).unwrap_or(&self.workers[0]);
         let abort = worker.tokio.spawn(task).abort_handle();
         Box::new(move || abort.abort())
     }

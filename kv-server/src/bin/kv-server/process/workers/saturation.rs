@@ -76,7 +76,7 @@ mod tests {
         let mut now = Instant::from_nanos(0);
         let mut used = Duration::ZERO;
         let found = [100, 70, 90, 50, 50, 20, 20, 70, 90].map(|percent| {
-            now = now + WINDOW;
+            now += WINDOW;
             used += WINDOW * percent / 100;
             assert!(saturation.measure(now, || used));
             saturation.holds(now)
