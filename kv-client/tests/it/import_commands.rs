@@ -435,6 +435,7 @@ async fn all_keys_are_reverted_only_by_name_and_without_the_records_of_flows() {
 #[tokio::test]
 async fn an_input_without_data_deletes_nothing() {
     let real = Real::start();
+    set(&real, "app/host", Some(b"db"), None);
     set(&real, "app/port", Some(b"80"), None);
     set(&real, "app/report.last-run", Some(b"2027-01-01T00:00:00.000Z"), None);
     let sync = ["import", "--prefix", "app/", "--delete", "--leased", "skip"];
@@ -455,6 +456,6 @@ async fn an_input_without_data_deletes_nothing() {
     real.run(&[&sync[..], &[unfinished.to_str().unwrap()]].concat()).await.says(2, "unfinished export");
     assert_eq!(real.table.calls(1, "commit"), 0);
 
-    real.run_with(&sync, "{\"message\":\"Welcome\",\"port\":81}\n").await.says(0, "");
+    real.run_with(&sync, "{\"message\":\"Welcome\",\"port\":80}\n").await.says(0, "");
     assert_eq!(real.table.keys(), ["app/message", "app/port", "app/report.last-run"]);
 }
