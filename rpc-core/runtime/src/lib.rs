@@ -254,6 +254,18 @@ impl Runtime {
         self.backend.spawn_thread(name, Box::pin(self.enter(future)));
     }
 
+    /// Starts `work` as [`Runtime::spawn_thread`] does, and returns its result; `None` if it panics or gets no thread.
+    /// The work continues if the future is dropped.
+    pub fn on_thread<T, F>(&self, name: &'static str, work: F) -> impl Future<Output = Option<T>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce() -> T + Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        self.spawn_thread(name, async move { drop(sender.send(work())) });
+        result.map(Result::ok)
+    }
+
     /// Makes this runtime the current one whenever `future` is polled.
     pub fn enter<F: Future>(&self, future: F) -> Entered<F> {
         Entered { within: Within::new(self, Box::pin(future)) }

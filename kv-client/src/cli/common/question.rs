@@ -2,8 +2,6 @@
 
 use std::io::{self, IsTerminal as _, Write as _};
 
-use tokio::sync::oneshot;
-
 use super::context::Context;
 use crate::cli::Exit;
 
@@ -16,13 +14,8 @@ pub(crate) fn can_ask() -> bool {
 pub(crate) async fn ask(context: &Context, question: &str) -> bool {
     let _ = write!(io::stderr(), "{question} [y/N] ");
     // This thread must go on, to keep the connections and to notice Ctrl-C.
-    let (sender, answer) = oneshot::channel();
-    context.runtime.spawn_thread("answer", async move {
-        let mut line = String::new();
-        let _ = io::stdin().read_line(&mut line);
-        let _ = sender.send(line);
-    });
-    matches!(answer.await.unwrap_or_default().trim().to_ascii_lowercase().as_str(), "y" | "yes")
+    let answer = context.runtime.on_thread("answer", || io::stdin().lines().next()?.ok());
+    matches!(answer.await.flatten().unwrap_or_default().trim().to_ascii_lowercase().as_str(), "y" | "yes")
 }
 
 /// Fails unless the answer is yes. Without a terminal, it names the flag that answers instead.

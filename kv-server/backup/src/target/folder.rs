@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rpc_core::runtime::Runtime;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::Semaphore;
 
 use super::{Listing, Object, Reply, Target};
 
@@ -35,15 +35,13 @@ impl Folder {
         let path = self.top.join(name);
         Box::pin(async move {
             let permit = Arc::clone(&self.threads).acquire_owned().await.map_err(io::Error::other)?;
-            let (sender, result) = oneshot::channel();
-            self.runtime.spawn_thread("backup folder", async move {
+            let result = self.runtime.on_thread("backup folder", move || {
+                let _permit = permit;
                 let named =
                     |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
-                // The caller may have given up.
-                let _ = sender.send(operation(&path).map_err(named));
-                drop(permit);
+                operation(&path).map_err(named)
             });
-            result.await.map_err(|_| io::Error::other("no thread can be started"))?
+            result.await.ok_or_else(|| io::Error::other("no thread can be started"))?
         })
     }
 }

@@ -6,7 +6,6 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use kv_x509::Certificate;
 use rpc_core::runtime::Runtime;
-use tokio::sync::oneshot;
 
 use super::known::Known;
 
@@ -44,12 +43,7 @@ fn covers(name: &str, host: &str) -> bool {
 }
 
 async fn name_of(ip: IpAddr, runtime: &Runtime) -> Option<String> {
-    let (sender, name) = oneshot::channel();
-    runtime.spawn_thread("reverse lookup", async move {
-        // Another lookup may have settled the check already.
-        let _ = sender.send(dns_lookup::lookup_addr(&ip));
-    });
-    name.await.ok()?.ok()
+    runtime.on_thread("reverse lookup", move || dns_lookup::lookup_addr(&ip)).await?.ok()
 }
 
 /// Maximum number of names that are looked up for one certificate.

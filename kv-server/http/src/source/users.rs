@@ -5,7 +5,6 @@ use std::io::{self, Write};
 
 use kv_etcd_file::Reader;
 use kv_server_cluster::standby::source::{Access, SourceError};
-use tokio::sync::oneshot;
 
 use super::Etcd;
 use super::channel::{Channel, LARGE_TIMEOUT, check_header};
@@ -68,10 +67,8 @@ pub(super) async fn read(etcd: &Etcd, channel: &Channel) -> Result<Access, Sourc
         file.write_all(&blob).map_err(failed)?;
     }
     // Its checksum covers the whole file.
-    let (sender, found) = oneshot::channel();
-    etcd.runtime
-        .spawn_thread("etcd users", async move { drop(sender.send(access_in(file, is_open_when_fenced))) });
-    found.await.map_err(io::Error::other).flatten().map_err(failed)
+    let found = etcd.runtime.on_thread("etcd users", move || access_in(file, is_open_when_fenced)).await;
+    found.unwrap_or_else(|| Err(io::Error::other("no thread can be started"))).map_err(failed)
 }
 
 fn access_in(file: File, is_open_when_fenced: bool) -> io::Result<Access> {

@@ -9,7 +9,7 @@ use rpc_core_calls::rpc::codec::{self, CodecError};
 use rpc_core_runtime::{BoxFuture, Runtime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{Mutex, Notify, oneshot};
+use tokio::sync::{Mutex, Notify};
 
 use crate::crdt::Crdt;
 
@@ -202,11 +202,7 @@ async fn on_thread<R: Send + 'static>(
     runtime: &Runtime,
     work: impl FnOnce() -> Result<R, ShareError> + Send + 'static,
 ) -> Result<R, ShareError> {
-    let (done, result) = oneshot::channel();
-    runtime.spawn_thread("crdt", async move {
-        let _ = done.send(work());
-    });
-    result.await.map_err(|_| ShareError::Interrupted)?
+    runtime.on_thread("crdt", work).await.ok_or(ShareError::Interrupted)?
 }
 
 fn check_size(bytes: &[u8], size_max: usize) -> Result<(), ShareError> {

@@ -137,11 +137,9 @@ mod tests {
     fn work_that_blocks_has_a_thread_of_its_own() {
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let runtime = runtime(tokio.handle().clone());
-        let ((answer, question), (done, is_done)) = (mpsc::channel(), oneshot::channel());
+        let (answer, question) = mpsc::channel();
         // Blocks its thread until a task of the runtime has run.
-        runtime.spawn_thread("blocked", async move {
-            let _ = done.send(question.recv());
-        });
+        let is_done = runtime.on_thread("blocked", move || question.recv());
         let heard = tokio.block_on(async {
             let task = runtime.spawn("answer", async move { answer.send(7) });
             task.await.unwrap().unwrap();

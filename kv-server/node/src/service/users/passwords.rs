@@ -16,7 +16,7 @@ use parking_lot::{Mutex, MutexGuard};
 use ring::hmac;
 use rpc_core::runtime::{Instant, Runtime};
 use subtle::ConstantTimeEq;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::guesses::{Fingerprint, Guesses};
 
@@ -166,12 +166,8 @@ async fn compute<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
     hash: impl FnOnce() -> Option<T> + Send + 'static,
 ) -> Result<(T, OwnedSemaphorePermit), KvError> {
-    let (sender, hashed) = oneshot::channel();
-    runtime.spawn_thread("password", async move {
-        // The client may have disconnected.
-        let _ = sender.send(hash().map(|hash| (hash, permit)));
-    });
-    hashed.await.ok().flatten().ok_or(BUSY)
+    let hashed = runtime.on_thread("password", move || hash().map(|hash| (hash, permit)));
+    hashed.await.flatten().ok_or(BUSY)
 }
 
 /// Returns whether a password has the stored hash, or `None` if the stored costs are not valid.

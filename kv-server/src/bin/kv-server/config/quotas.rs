@@ -10,7 +10,6 @@ use kv_server::server::{PrefixQuota, Server};
 use rpc_core::runtime::Runtime;
 use serde::Deserialize;
 use tokio::signal::unix::{self, SignalKind};
-use tokio::sync::oneshot;
 use toml::Value;
 
 use super::file;
@@ -48,11 +47,9 @@ impl QuotaFile {
             while hangup.recv().await.is_some() {
                 // On a thread, because a file system that hangs must not delay consensus.
                 let path = self.path.clone();
-                let (sender, receiver) = oneshot::channel();
-                threads.spawn_thread("quota file", async move {
-                    let _ = sender.send(read(&path));
-                });
-                let Ok(found) = receiver.await else { return };
+                let Some(found) = threads.on_thread("quota file", move || read(&path)).await else {
+                    continue;
+                };
                 match found {
                     Ok(quotas) => {
                         let count = quotas.len();
