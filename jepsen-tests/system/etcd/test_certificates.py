@@ -141,6 +141,9 @@ class OurTrial(Trial):
 @pytest.mark.parametrize("cases", [pytest.param(essentials, marks=pytest.mark.gate), *GROUPS])
 def test_certificates_get_the_verdicts_of_etcd(rig: Rig, cases: Callable[[], Iterator[Case]]) -> None:
     namespaces.add_hosts(rig, {ADDRESS: f"{REVERSE_NAME} {HOST}"})
+    # This namespace has no name server. musl would wait 5 s for one, and the member would refuse for that reason.
+    (rig.folder / "resolv.conf").write_text("options timeout:0\n")
+    rig.run("mount", "--bind", "resolv.conf", "/etc/resolv.conf")
     # `goes_on` must be able to fill the buffer of a member. The setting belongs to this network namespace.
     Path("/proc/sys/net/ipv4/tcp_rmem").write_text("4096 131072 131072")
     [go] = re.findall(r"Go Version: go1\.(\d+)", rig.run(tools.etcd(), "--version").stdout)
