@@ -128,10 +128,26 @@ impl Versions {
             return;
         }
         let bounds = (Bound::Included(from), to.map_or(Bound::Unbounded, |to| Bound::Excluded(to.max(from))));
-        let removed = (revision < self.last_removal).then(|| self.removed_after(bounds, revision));
-        // No row is in both.
-        let mut rows =
-            self.rows.range::<[u8], _>(bounds).merge_by(removed.into_iter().flatten(), |a, b| a.0 < b.0);
+        let rows = self.rows.range::<[u8], _>(bounds);
+        if revision < self.last_removal {
+            // No row is in both.
+            self.each_of(
+                rows.merge_by(self.removed_after(bounds, revision), |a, b| a.0 < b.0),
+                revision,
+                each,
+            );
+        } else {
+            self.each_of(rows, revision, each);
+        }
+    }
+
+    /// Calls `each` with those of the `rows` that existed at `revision`, until it breaks.
+    fn each_of<'a>(
+        &self,
+        mut rows: impl Iterator<Item = (&'a RowKey, &'a Chain)>,
+        revision: u64,
+        each: &mut VersionVisitor<'_>,
+    ) {
         loop {
             let batch: SmallVec<_, ROWS_FETCHED> = rows.by_ref().take(ROWS_FETCHED).collect();
             // The records are spread over the memory. Without work in between, the processor fetches many at
