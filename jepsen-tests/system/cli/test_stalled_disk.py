@@ -1,14 +1,17 @@
-"""A member whose file system is frozen, so that no write to it returns."""
+"""A member whose file system is frozen, so that no write to it returns, or from whose files no read returns."""
 
 from __future__ import annotations
 
 import contextlib
+import os
+import shutil
+import signal
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
 
 import pytest
-from rig import Cluster, Rig, eventually
+from rig import Certificates, Cluster, Rig, eventually
 
 pytestmark = pytest.mark.namespaces
 
@@ -33,9 +36,9 @@ def frozen(cluster: Cluster) -> Iterator[None]:
         cluster.rig.run("fsfreeze", "--unfreeze", cluster.data(1))
 
 
-def get(cluster: Cluster, path: str) -> tuple[int, str]:
+def get(cluster: Cluster, path: str, body: bytes | None = None) -> tuple[int, str]:
     try:
-        with urllib.request.urlopen(cluster.url(1) + path, timeout=10) as answer:
+        with urllib.request.urlopen(cluster.url(1) + path, body, timeout=10) as answer:
             return answer.status, answer.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
@@ -62,6 +65,8 @@ def expect_reported_stall(cluster: Cluster) -> None:
         assert status == 503 and "the disk is stalled" in text, path
     assert get(cluster, "/livez")[0] == 200
     assert {"kv_disk_stalled 1", "kv_ready 0"} <= set(get(cluster, "/metrics")[1].splitlines())
+    _, status_of_etcd = get(cluster, "/v3/maintenance/status", b"{}")
+    assert "the disk is stalled" in status_of_etcd and "dbSize" not in status_of_etcd
 
 
 @pytest.mark.parametrize(("leader", "written_mib"), [(1, 0), (2, 0), (1, 12)])
@@ -89,3 +94,20 @@ def test_a_frozen_single_node_has_no_quorum(rig: Rig) -> None:
         wait_for_check(cluster, 5, "has had a stalled disk")
         cluster.kv("wait", "--timeout=1s", code=5)
     wait_for_check(cluster, 0)
+
+
+@pytest.mark.parametrize("name", ["server", "ca"])
+def test_a_certificate_that_cannot_be_read_again_stops_no_request(rig: Rig, name: str) -> None:
+    files = Certificates(rig, "reader")
+    cluster = Cluster(rig, 1, certificates=files, options={"threads": 1}).up()
+    curl = ["curl", "-fsS", "--max-time", 20, "--cacert", shutil.copy(files.authority, rig.folder / "trusted")]
+    curl += ["--cert", files.certificate("reader"), "--key", files.key("reader")]
+
+    os.mkfifo(rig.folder / "pipe")
+    pipe = (rig.folder / "pipe").replace(files.certificate(name))
+    cluster.processes[1].signal(signal.SIGHUP)
+    writer = eventually("the node reads the pipe", lambda: os.open(pipe, os.O_WRONLY | os.O_NONBLOCK))
+    rig.cleanup.callback(os.close, writer)
+
+    rig.run(*curl, "-X", "PUT", "--data", "value", f"{cluster.url(1)}/kv/key")
+    cluster.stop()

@@ -27,7 +27,9 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
     let no_leader = (leader == 0).then(|| "etcdserver: no leader".to_owned());
     let line = |Raised { member, alarm }| format!("memberID:{member} alarm:{} ", alarm.name());
     let alarms = gateway.node.raised_alarms().into_iter().map(line);
-    let size = int(gateway.node.data_size().unwrap_or_default());
+    let stall = gateway.node.disk_stall();
+    // A look at a stalled disk could block this worker, and further calls all the others.
+    let size = if stall.is_none() { gateway.node.data_size().map_or(0, int) } else { 0 };
     Ok(StatusResponse {
         header: Some(ResponseHeader { revision: int(status.revision).max(header.revision), ..header }),
         version: ETCD_VERSION.to_owned(),
@@ -41,7 +43,7 @@ pub(crate) async fn status(gateway: &Gateway, _: Empty) -> Result<StatusResponse
         errors: no_leader
             .into_iter()
             .chain(no_data)
-            .chain(gateway.node.disk_stall())
+            .chain(stall)
             .chain(gateway.node.unreachable())
             .chain(alarms)
             .collect(),

@@ -7,8 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream;
 use kv_server_cluster::server::Snapshot;
+use rpc_core::runtime::Runtime;
+use tokio::sync::mpsc;
 
-use crate::etcd::call::{Identity, identity};
+use crate::etcd::call::identity;
 use crate::etcd::message::{Empty, SnapshotResponse};
 use crate::etcd::wire::exchange::Answers;
 use crate::etcd::wire::fault::{Code, Fault};
@@ -17,6 +19,8 @@ use crate::request::gateway::Gateway;
 
 /// Size of the parts in which the file is sent, in bytes.
 const PART_SIZE: u64 = 64 * 1024;
+/// Number of parts that wait for the client at most.
+const PARTS_AHEAD: usize = 4;
 
 /// Answers with the parts of a snapshot.
 pub(crate) async fn snapshot(
@@ -27,27 +31,36 @@ pub(crate) async fn snapshot(
     let identity = identity(gateway).await?;
     let Snapshot { file, revision } = gateway.node.snapshot(gateway.context()).await?;
     let size = file.metadata().map_err(failed)?.len();
-    let parts = stream::unfold((file, size), move |(mut file, left)| async move {
+    let blobs = read_ahead(&gateway.runtime, file, size);
+    let parts = stream::unfold((blobs, size), move |(mut blobs, left)| async move {
         if left == 0 {
             return None;
         }
-        match part(&mut file, left, &identity, revision) {
-            Ok(part) => {
-                let left = part.remaining_bytes;
-                Some((Ok(part), (file, left)))
+        match blobs.recv().await.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into())) {
+            Ok(blob) => {
+                let remaining_bytes = left - blob.len() as u64;
+                let part = SnapshotResponse { header: identity.header(revision), remaining_bytes, blob };
+                Some((Ok(part), (blobs, remaining_bytes)))
             }
-            Err(error) => Some((Err(failed(error)), (file, 0))),
+            Err(error) => Some((Err(failed(error)), (blobs, 0))),
         }
     });
     Ok(Box::pin(parts))
 }
 
-/// Reads the next part of the file, of which `left` bytes are left.
-fn part(file: &mut File, left: u64, identity: &Identity, revision: u64) -> io::Result<SnapshotResponse> {
-    let mut blob = vec![0; left.min(PART_SIZE) as usize];
-    file.read_exact(&mut blob)?;
-    let remaining_bytes = left - blob.len() as u64;
-    Ok(SnapshotResponse { header: identity.header(revision), remaining_bytes, blob: Bytes::from(blob) })
+/// Reads the parts of a file on a thread, because the disk must not stop the connections of a worker.
+fn read_ahead(runtime: &Runtime, mut file: File, size: u64) -> mpsc::Receiver<io::Result<Bytes>> {
+    let (sender, blobs) = mpsc::channel(PARTS_AHEAD);
+    runtime.spawn_thread("etcd snapshot", async move {
+        for start in (0..size).step_by(PART_SIZE as usize) {
+            let mut blob = vec![0; PART_SIZE.min(size - start) as usize];
+            let read = file.read_exact(&mut blob).map(|()| blob.into());
+            if sender.send(read).await.is_err() {
+                return;
+            }
+        }
+    });
+    blobs
 }
 
 fn failed(error: io::Error) -> Fault {

@@ -74,8 +74,9 @@ impl Files {
                 logged = untimely;
                 // SIGHUP asks for a look at once.
                 let is_asked = clock.timeout(INTERVAL, hangup.recv()).await.is_ok();
-                // The files are small and local, so that this thread can read them.
-                let found = self.read();
+                let files = self.clone();
+                let reading = clock.on_thread("certificate", move || files.read());
+                let Some(found) = reading.await else { continue };
                 if found == last && !is_asked {
                     continue;
                 }

@@ -59,8 +59,7 @@ impl ClientCa {
             loop {
                 // SIGHUP asks for a look at once.
                 let is_asked = clock.timeout(INTERVAL, hangup.recv()).await.is_ok();
-                // The file is small and local, so that this thread can read it.
-                let found = text_file::read_pem(&path, Content::Public).map_err(|error| format!("{error:#}"));
+                let Some(found) = read_on_thread(&clock, &path, read_public).await else { continue };
                 if found == last && !is_asked {
                     continue;
                 }
@@ -81,7 +80,7 @@ impl ClientCa {
         let mut last = Ok(self.restrictions.revoked.clone());
         loop {
             runtime.sleep(REVOCATIONS_INTERVAL).await;
-            let found = read_revoked(&file);
+            let Some(found) = read_on_thread(&runtime, &file, read_revoked).await else { continue };
             if found == last {
                 continue;
             }
@@ -101,8 +100,21 @@ impl ClientCa {
 
 /// Reads a revocation list. The error continues a sentence that begins with the name of the file.
 pub(crate) fn read_revoked(file: &Path) -> Result<Revoked, String> {
-    let content = text_file::read_pem(file, Content::Public).map_err(|error| format!("{error:#}"))?;
-    Ok(Revoked::read(&content)?)
+    Ok(Revoked::read(&read_public(file)?)?)
+}
+
+fn read_public(file: &Path) -> Result<Vec<u8>, String> {
+    text_file::read_pem(file, Content::Public).map_err(|error| format!("{error:#}"))
+}
+
+/// A file system that hangs must not stop the connections of a worker.
+async fn read_on_thread<T: Send + 'static>(
+    runtime: &Runtime,
+    file: &Path,
+    read: fn(&Path) -> T,
+) -> Option<T> {
+    let file = file.to_owned();
+    runtime.on_thread("client ca", move || read(&file)).await
 }
 
 /// Time between two readings of a revocation list. etcd reads it for each connection.
