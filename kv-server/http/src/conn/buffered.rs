@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn a_connection_that_has_moved_no_longer_needs_its_first_runtime() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_io().build().unwrap());
+        let runtime = || Builder::new_current_thread().enable_io().build().unwrap();
+        let (first, second) = (runtime(), runtime());
         let mut connection = first.block_on(async {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             Buffered::new(stream, None, World::new(1).observer())

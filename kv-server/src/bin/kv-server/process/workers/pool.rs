@@ -86,15 +86,26 @@ impl Pool {
         self.turn.fetch_add(1, Ordering::Relaxed) % self.workers.len()
     }
 
-    /// Starts a task on this worker, or else on the next one that is not saturated.
-    fn start_nearby(self: &Arc<Self>, task: BoxFuture<()>) -> Abort {
+    /// Returns this worker, or else the next one that is not saturated.
+    fn nearest(&self) -> &Worker {
         let now = self.system.now();
-        let has_room = |worker: &&Worker| !worker.saturation.holds(now);
-        let in_turn = (0..self.workers.len()).map(|_| &self.workers[self.next_index()]);
-        let with_room = self.own().into_iter().chain(in_turn).find(has_room);
-        // If all are saturated, passing a task on would only add work.
-        let worker = with_room.or_else(|| self.own()).unwrap_or(&self.workers[0]);
-        let abort = worker.tokio.spawn(task).abort_handle();
+        if let Some(own) = self.own()
+            && !own.saturation.holds(now)
+        {
+            return own;
+        }
+        for _ in 0..self.count() {
+            let other = &self.workers[self.next_index()];
+            if !other.saturation.holds(now) {
+                return other;
+            }
+        }
+        // All are saturated, so passing a task on would only add work.
+        self.own().unwrap_or(&self.workers[0])
+    }
+
+    fn start_nearby(self: &Arc<Self>, task: BoxFuture<()>) -> Abort {
+        let abort = self.nearest().tokio.spawn(task).abort_handle();
         Box::new(move || abort.abort())
     }
 
@@ -257,7 +268,7 @@ mod tests {
     #[test]
     fn connections_share_a_worker_except_while_one_processor_is_not_enough() {
         let workers = three_workers();
-        let connections = [(); 3].map(|()| connection(&workers));
+        let connections = [connection(&workers), connection(&workers), connection(&workers)];
         let places = || connections.each_ref().map(|place| place());
         set_load(&workers.pool, &workers.pool.saturation, 0);
         assert_eq!(places(), [0, 0, 0]);
