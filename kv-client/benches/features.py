@@ -77,10 +77,10 @@ def encoded(**fields: str) -> dict[str, str]:
 
 
 class Http:
-    """One connection to the first node."""
+    """One connection."""
 
-    def __init__(self, nodes: Nodes, tls: ssl.SSLContext | None = None) -> None:
-        self.connection = HTTPSConnection(nodes.http[1], context=tls) if tls else HTTPConnection(nodes.http[1])
+    def __init__(self, address: str, tls: ssl.SSLContext | None = None) -> None:
+        self.connection = HTTPSConnection(address, context=tls) if tls else HTTPConnection(address)
         self.headers: dict[str, str] = {}
 
     def request(self, method: str, path: str, body: bytes | None = None) -> bytes:
@@ -98,6 +98,16 @@ class Http:
         self.connection.close()
 
 
+def leader_of(nodes: Nodes, tls: ssl.SSLContext | None = None) -> int:
+    """Both stores are called at their leader, since a follower costs another hop."""
+    for node, address in nodes.http.items():
+        with closing(Http(address, tls)) as http:
+            status = json.loads(http.call("maintenance/status", {}))
+        if status.get("leader") == status["header"]["member_id"]:
+            return node
+    raise Failure(f"{nodes.name} has no leader")
+
+
 def json_cases(http: Http, scale: int) -> Iterator[Case]:
     put = encoded(key="json", value=text(VALUE_SIZE * scale, 1))
     yield Case("etcd's JSON: put of 1 kB", lambda: http.call("kv/put", put))
@@ -109,9 +119,9 @@ def json_cases(http: Http, scale: int) -> Iterator[Case]:
     yield Case("etcd's JSON: list of 1,000 keys", lambda: http.call("kv/range", encoded(key="list/", range_end="list0")))
 
 
-def lock_cases(nodes: Nodes, scale: int) -> Iterator[Case]:
+def lock_cases(address: str, scale: int) -> Iterator[Case]:
     def hold(_: int) -> None:
-        with closing(Http(nodes)) as http:
+        with closing(Http(address)) as http:
             lease = json.loads(http.call("lease/grant", {"TTL": 60}))["ID"]
             held = json.loads(http.call("lock/lock", encoded(name="lock") | {"lease": lease}))
             http.call("lock/unlock", {"key": held["key"]})
@@ -121,8 +131,8 @@ def lock_cases(nodes: Nodes, scale: int) -> Iterator[Case]:
         yield Case("etcd's JSON: a lock for 1 caller", lambda: list(callers.map(hold, range(scale))))
 
 
-def command_cases(nodes: Nodes, scale: int) -> Iterator[Case]:
-    run: Callable[..., object] = nodes.ctl if isinstance(nodes, Etcd) else ours(nodes).kv
+def command_cases(nodes: Nodes, leader: int, scale: int) -> Iterator[Case]:
+    run: Callable[..., object] = partial(nodes.ctl, node=leader) if isinstance(nodes, Etcd) else ours(nodes).kv
     listing = ("get", "--prefix") if isinstance(nodes, Etcd) else ("list", "--values")
     value = text(VALUE_SIZE * scale, 2)
     yield Case("command: put of 1 kB", lambda: run("put", "command", value))
@@ -154,7 +164,7 @@ def restore_cases(nodes: Nodes, snapshot: Path) -> Iterator[Case]:
     yield Case("command: restore of 1,000 keys", restore, False)
 
     def serves() -> bool:
-        with suppress(OSError, Failure), closing(Http(restored)) as http:
+        with suppress(OSError, Failure), closing(Http(restored.http[1])) as http:
             return b"kvs" in http.call("kv/range", encoded(key="command"))
         return False
 
@@ -201,12 +211,14 @@ def own_cases(cluster: Cluster, http: Http, scale: int) -> Iterator[Case]:
 
 
 def cases_without_tls(nodes: Nodes, scale: int) -> Iterator[Case]:
-    with closing(Http(nodes)) as http:
+    leader = leader_of(nodes)
+    address = nodes.http[leader]
+    with closing(Http(address)) as http:
         yield from json_cases(http, scale)
-        yield from lock_cases(nodes, scale)
-        yield from command_cases(nodes, scale)
+    yield from lock_cases(address, scale)
+    yield from command_cases(nodes, leader, scale)
     if isinstance(nodes, Cluster):
-        with closing(Http(nodes)) as http:
+        with closing(Http(address)) as http:
             yield from own_cases(nodes, http, scale)
 
 
@@ -215,7 +227,8 @@ def cases_with_tls(nodes: Nodes, scale: int) -> Iterator[Case]:
     assert files
     tls = ssl.create_default_context(cafile=files.authority)
     tls.load_cert_chain(files.certificate("root"), files.key("root"))
-    with closing(Http(nodes, tls)) as http:
+    address = nodes.http[leader_of(nodes, tls)]
+    with closing(Http(address, tls)) as http:
         http.call("auth/user/add", {"name": "root", "password": PASSWORD})
         http.call("auth/role/add", {"name": "root"})
         http.call("auth/user/grant", {"user": "root", "role": "root"})
@@ -223,7 +236,7 @@ def cases_with_tls(nodes: Nodes, scale: int) -> Iterator[Case]:
         http.call("auth/enable", {})
 
     def visit() -> None:
-        with closing(Http(nodes, tls)) as http:
+        with closing(Http(address, tls)) as http:
             login = json.loads(http.call("auth/authenticate", {"name": "root", "password": PASSWORD}))
             http.headers["Authorization"] = login["token"]
             for _ in range(scale):
