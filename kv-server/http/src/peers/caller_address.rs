@@ -23,7 +23,11 @@ pub(super) async fn is_at(certificate: &Certificate, ip: IpAddr, known: &Known, 
     let is_covered = |host: &str| names.iter().any(|name| covers(name, host));
     let mut hosts = known.member_hosts();
     hosts.retain(|host| is_covered(host));
-    hosts.extend(names.iter().filter(|name| !name.starts_with('*')).cloned());
+    for name in names.iter().filter(|name| !name.starts_with('*')) {
+        // Unlike DNS, musl tells capitals from small letters in /etc/hosts.
+        hosts.extend([name.clone(), name.to_ascii_lowercase()]);
+    }
+    hosts.dedup();
     hosts.truncate(LOOKUPS_MAX);
 
     // A name that does not exist may take long, and must not delay the one that does.
