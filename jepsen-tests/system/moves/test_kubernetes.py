@@ -38,7 +38,7 @@ class Recipe:
 
 
 class ApiServer:
-    """kube-apiserver with its watch caches. It compacts every 10 s instead of every 5 minutes."""
+    """kube-apiserver with its watch caches. It compacts every 20 s instead of every 5 minutes."""
 
     def __init__(self, rig: Rig, certificates: Certificates, servers: str) -> None:
         self.rig = rig
@@ -51,7 +51,9 @@ class ApiServer:
             "etcd-cafile": certificates.authority,
             "etcd-certfile": certificates.certificate("root"),
             "etcd-keyfile": certificates.key("root"),
-            "etcd-compaction-interval": "10s",
+            # As in real life, it exceeds the outage and the client's backoff, 12 s together. Otherwise a quiet watch can
+            # return after the compaction of its revision, and must list again.
+            "etcd-compaction-interval": "20s",
             "bind-address": "127.0.0.1",
             "advertise-address": "127.0.0.1",
             "endpoint-reconciler-type": "none",
